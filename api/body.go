@@ -20,6 +20,7 @@ const (
 	objectBody                  // a JSON object
 	smallBody                   // a small JSON object, from callers who may have no account
 	largeBody                   // a JSON object that may list thousands of files
+	siteBody                    // a largeBody that also has the contents of files
 	listBody                    // a JSON list
 	uploadBody                  // a form with a part named file; the handler gets the file's content
 	pictureBody                 // a small upload
@@ -39,7 +40,7 @@ func (k bodyKind) limit(cfg *Config) int64 {
 		return cfg.MaxContent
 	case largeBody:
 		return 4 * cfg.MaxBody
-	case archiveBody:
+	case archiveBody, siteBody:
 		return min(8*cfg.MaxContent, filetree.MaxArchive)
 	case pictureBody:
 		return min(1<<20, cfg.MaxContent)
@@ -78,7 +79,8 @@ func admitBody(c *call) error {
 // admitDecoding waits for a CPU slot before a large body is decoded. A document can take a hundred times the memory of
 // its JSON, and its patterns have to be compiled.
 func admitDecoding(c *call) error {
-	if kind := c.endpoint.body; kind == largeBody || (len(c.body) > smallContent && !kind.isUpload()) {
+	if kind := c.endpoint.body; kind == largeBody || kind == siteBody ||
+		(len(c.body) > smallContent && !kind.isUpload()) {
 		return c.admitWithin(c.req.Context(), c.party())
 	}
 
@@ -154,9 +156,19 @@ func readBody(c *call) error {
 		return err
 	case kind == listBody:
 		return checkDocument(c, '[')
+	case kind == siteBody && countValues(c.body) > maxSiteValues:
+		return model.Errorf(model.TooLarge, "the site has more than %d values", maxSiteValues)
 	}
 
 	return checkDocument(c, '{')
+}
+
+// maxSiteValues keeps a siteBody from taking more memory to decode than a largeBody, apart from its long strings.
+const maxSiteValues = 2 << 20
+
+// countValues returns an upper bound of the number of values that are nested in a JSON document.
+func countValues(doc []byte) int {
+	return bytes.Count(doc, []byte(",")) + bytes.Count(doc, []byte("[")) + bytes.Count(doc, []byte("{"))
 }
 
 // readWithin reads a body of at most limit bytes into c.body.

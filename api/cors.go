@@ -64,7 +64,7 @@ func (o origins) allow(w http.Header, r *http.Request) (done bool) {
 	w.Set("Access-Control-Allow-Headers", strings.Join([]string{
 		"Authorization", "Content-Type", "Content-Encoding", "If-Match", "If-None-Match", "Last-Event-ID", "Prefer",
 		spec.HeaderAppKey, spec.HeaderJWT, spec.HeaderTOTP, spec.HeaderPassword,
-		spec.HeaderIdempotencyKey, spec.HeaderRequestID, spec.HeaderTrack,
+		spec.HeaderIdempotencyKey, spec.HeaderRequestID,
 	}, ", "))
 
 	w.Set("Access-Control-Max-Age", "600")

@@ -113,6 +113,8 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 		plan.ID = id
 		plan.Machines = machines
 		plan.SiteWarnings = c.siteWarnings
+		plan.Site = c.selection.Site
+		plan.LeftAlone = c.selection.LeftAlone
 		plan.Offboarding = c.selection.Offboarding
 		return err
 	})

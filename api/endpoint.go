@@ -30,7 +30,6 @@ type endpoint struct {
 	body    bodyKind
 	secrets secrecy // whether responses can have secrets; required
 	audit   auditing
-	inSite  siteUse
 
 	local         bool // uses this node's state, so it works without a leader
 	outlivesHost  bool // also serves a deleted host: see addDeletedHostScope
@@ -228,8 +227,6 @@ func endpoints() map[string]endpoint {
 		all[t.Route+".rename"] = all[t.Route+".update"]
 	}
 
-	// Mark the endpoints that "muster apply" may combine into one transaction.
-	allowInSites(all)
 	warnOfSiteEdits(all)
 	return all
 }

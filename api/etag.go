@@ -99,17 +99,12 @@ func checkConditions(c *call, tx *state.Tx) error {
 	return errVersionChanged(ifMatch, tx.Epoch())
 }
 
-// taggedQueries returns the queries with which a client may have read an object: with or without masked secrets, the
-// contents of files, or the digests of sealed settings. Each has a different ETag.
+// taggedQueries returns the queries with which a client may have read an object: with or without masked secrets or the
+// contents of files. Each has a different ETag.
 func taggedQueries(route spec.Route) []url.Values {
 	queries := []url.Values{nil, {"obfuscate": {"true"}}}
 	if route.HasQuery("contents") {
 		queries = append(queries, url.Values{"contents": {"true"}}, url.Values{"contents": {"true"}, "obfuscate": {"true"}})
-	}
-
-	if route.HasQuery(spec.ParamSealedDigests) {
-		queries = append(queries, url.Values{spec.ParamSealedDigests: {"true"}},
-			url.Values{spec.ParamSealedDigests: {"true"}, "obfuscate": {"true"}})
 	}
 
 	return queries

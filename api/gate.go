@@ -428,6 +428,14 @@ func storeHeldWriteOnce(c *call, tx *state.Tx, held *heldError) (reply, error) {
 		row.Write.Plan = plan.ID
 	}
 
+	// Applying a site twice has the same effect as once. That is not true for other requests, such as commands.
+	if c.site != "" {
+		if same, ok := gate.FindOpen(tx, row, c.body); ok {
+			c.rollout = nil
+			return encode(http.StatusAccepted, describeRequest(c, tx.Untracked(), held.at, same))
+		}
+	}
+
 	stored, err := gate.Store(tx, row, c.body, held.verdict)
 	if err != nil {
 		return reply{}, err

@@ -5,6 +5,7 @@ import (
 
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/host/machines"
+	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -48,7 +49,7 @@ func askAboutMachines(c *call, tx *state.Tx, at scope, effects []model.PlanMachi
 			c.releaseCPUSlot()
 			err := c.srv.cfg.Platforms.Check(ctx, tx, effect.HostID, c.releaseCPUSlot)
 			if err != nil && model.CodeOf(err) == model.Conflict {
-				return withWriteTitle(i, model.SiteWrite{Title: "machine " + effect.Host}, err)
+				return site.WithTitle("machine "+effect.Host, err)
 			}
 		}
 

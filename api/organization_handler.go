@@ -93,14 +93,7 @@ func organizationEndpoints() map[string]endpoint {
 	}
 }
 
-// showOrganization returns an organization. Responses omit the secrets that the caller may not read, so a client that
-// needs all of them passes require_secrets.
 func showOrganization(c *call, r state.Reader, at scope) (any, error) {
-	if c.flag("require_secrets", false) && !at.grants.Everywhere().Has(model.PermSecrets) {
-		return nil, model.Errorf(model.Forbidden, "you don't have permission to read all secrets of %s: ask an "+
-			"administrator for the secrets permission in the organization, including every environment and host", at.org.Name)
-	}
-
 	return organizationDoc(c, r, at.org), nil
 }
 
@@ -200,15 +193,14 @@ func environmentEndpoints() map[string]endpoint {
 func environmentDoc(c *call, r state.Reader, at scope, row *model.EnvironmentRow) model.Environment {
 	permissions := at.grants.At(row.ID, "")
 	doc := document.Environment(r, row, c.showOptions(permissions))
-	if !permissions.Has(model.PermAdmin) {
-		var visible []string
+
+	// A site needs only its own hosts, and there may be thousands of others.
+	if !c.partOfSite {
 		for _, h := range lookup.Hosts(r, row.OrgID, row.ID) {
-			if at.grants.At(row.ID, h.ID).Has(model.PermVisit) {
-				visible = append(visible, h.Name)
+			if permissions.Has(model.PermAdmin) || at.grants.At(row.ID, h.ID).Has(model.PermVisit) {
+				doc.Hosts = append(doc.Hosts, h.Name)
 			}
 		}
-
-		doc.Hosts = notNil(visible)
 	}
 
 	if !permissions.Has(model.PermView) {

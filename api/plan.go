@@ -192,15 +192,9 @@ func plannedRequest(c *call) []string {
 // affect what is written, so that these may differ between a dry run and the real request. A body that is not a JSON
 // object is returned unchanged.
 func plannedBody(c *call) []byte {
-	var site model.SiteWrites
-	if c.site != "" && json.Unmarshal(c.body, &site) == nil {
-		for i := range site.Writes {
-			site.Writes[i].Title = ""
-			site.Writes[i].IfMatch = ""
-		}
-
-		// The commit is not part of the plan, because a merge applies another commit than the one that was reviewed.
-		return model.ToJSON(model.SiteWrites{Site: site.Site, Writes: site.Writes, Hotfix: site.Hotfix})
+	// Only a site's edits count, because a merge applies another commit than the one that was reviewed.
+	if c.site != "" {
+		return []byte(c.siteDigest)
 	}
 
 	var fields map[string]json.RawMessage

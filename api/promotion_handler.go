@@ -2,12 +2,10 @@ package api
 
 import (
 	"fmt"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/change/rollout"
@@ -171,8 +169,8 @@ func trackToRevert(r state.Reader, at scope) (model.TrackID, error) {
 	return revision.TrackOf(r, at.env.ID), nil
 }
 
-// namedTrack returns the track of an environment for a hotfix, or for the reads that prepare one. A track can have a
-// value that was marked as secret only later, so the caller must be allowed to read secrets.
+// namedTrack returns the track of an environment for a hotfix. A track can have a value that was marked as secret only
+// later, so the caller must be allowed to read secrets.
 func namedTrack(r state.Reader, at scope, name string) (*model.TrackRow, error) {
 	if at.org == nil || !at.grants.Everywhere().Has(model.PermSecrets) {
 		return nil, model.Errorf(model.Forbidden, "a hotfix requires permission to read the secrets of the whole "+
@@ -185,23 +183,6 @@ func namedTrack(r state.Reader, at scope, name string) (*model.TrackRow, error) 
 	}
 
 	return delivery.OwnTrack(r, env)
-}
-
-// stateToRead returns the state that a read shows. That is the latest state, unless the request names an environment in
-// the header spec.HeaderTrack.
-func stateToRead(c *call, view *state.View) (state.Reader, error) {
-	header := c.req.Header.Get(spec.HeaderTrack)
-	if header == "" {
-		return view, nil
-	}
-
-	name, _ := url.PathUnescape(header) // no environment has the empty name
-	track, err := namedTrack(view, c.at, name)
-	if err != nil {
-		return nil, err
-	}
-
-	return revision.Head(view, track.ID), nil
 }
 
 // awaitingEnvironments returns the names of the readable environments that get a new revision only by promotion. row

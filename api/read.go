@@ -129,12 +129,7 @@ func readResponse(c *call, view *state.View) (reply, error) {
 	// A blocking read calls this repeatedly, so discard what the previous call noted for the audit log.
 	c.showsSecret = false
 	c.secretsOf = nil
-	r, err := stateToRead(c, view)
-	if err != nil {
-		return reply{}, err
-	}
-
-	value, err := c.endpoint.read(c, r, c.at)
+	value, err := c.endpoint.read(c, view, c.at)
 	if model.CodeOf(err) == model.NotFound {
 		return reply{}, missingError{err}
 	}

@@ -258,9 +258,8 @@ func allowedMethods(segments []string) []string {
 	return allowed
 }
 
-// findEndpoint routes a call that Gin has not routed: a stored request, one of the changes of a site, or a request
-// without a route. It returns the errors of splitPath, NotFound for an unknown path, and status 405 for a method that
-// the path does not support.
+// findEndpoint routes a call that Gin has not routed: a stored request, or a request without a route. It returns the
+// errors of splitPath, NotFound for an unknown path, and status 405 for a method that the path does not support.
 func findEndpoint(c *call) error {
 	segments, err := splitPath(c.srv.cfg.Root, c.req.URL)
 	if err != nil {

@@ -225,10 +225,6 @@ func (c *call) showOptions(permissions model.Permissions) lookup.Show {
 		Clear:      &c.showsSecret,
 	}
 
-	if c.flag(spec.ParamSealedDigests, false) && permissions.Has(model.PermEdit) && !s.NoSecret {
-		s.SealedDigest = spec.SealedDigest
-	}
-
 	if !permissions.Has(model.PermSecrets) {
 		s.NoSecret = true
 	}

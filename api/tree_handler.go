@@ -48,10 +48,5 @@ func (u *treeUpload) store(c *call, tx *state.Tx, at scope) (any, error) {
 		}
 	}
 
-	c.unpackedBytes = 0
-	for _, content := range u.tree.Contents {
-		c.unpackedBytes += len(content)
-	}
-
 	return nil, orchestrate.PutTree(tx, at.org.ID, app.ID, c.params["tree"], u.tree)
 }

@@ -29,8 +29,6 @@ type writeState struct {
 	deferChanges bool
 	// sight decides which secrets the transaction may plan with.
 	sight sight
-	// unpackedBytes is the size of the files that the handler has unpacked from an archive in the body.
-	unpackedBytes int
 
 	rollout      *model.RolloutRow // nil if the transaction changes no host
 	rolloutTitle string            // replaces the default title of a new rollout
@@ -48,6 +46,7 @@ type writeState struct {
 	secretWarnings  []string // from access.Prepare
 
 	site       string // name of the site that the request applies
+	siteDigest string // digest of the operations that apply it
 	partOfSite bool   // the call is one of a site's changes, so it has no rollout of its own
 
 	siteWarnings []string // about the changed objects and settings that a site owns
@@ -243,6 +242,11 @@ func writeOnce(c *call, tx *state.Tx, write writeFunc) (reply, error) {
 	response, err := c.encode(value)
 	if err != nil {
 		return reply{}, err
+	}
+
+	// CI may apply a site every few minutes, so an apply with nothing to do leaves no trace.
+	if c.site != "" && tx.Size() == 0 {
+		return response, nil
 	}
 
 	if err := c.audit(tx, at, response); err != nil {

@@ -13,6 +13,10 @@ const Mask = "********"
 // MaskedFields returns the paths of the masked secrets in a decoded JSON value, such as "token", "settings/port" or
 // "headers/Authorization". at is the path of v itself.
 func MaskedFields(at string, v any) (names []string) {
+	// Every value below a key gets a copy of its path, so a huge key would multiply the size of a document.
+	const maxPath = 1000
+	at = at[:min(len(at), maxPath)]
+
 	switch v := v.(type) {
 	case string:
 		if v == Mask || strings.Contains(v, ":"+Mask+"@") { // a password in a URL
@@ -42,33 +46,6 @@ func ItemName(item any, index int) string {
 	}
 
 	return strconv.Itoa(index)
-}
-
-// WithoutMasks returns a deep copy of v without the fields and list items that equal Mask. Use it before creating an
-// object, because the mask would otherwise be stored as the secret.
-func WithoutMasks(v any) any {
-	switch v := v.(type) {
-	case []any:
-		out := make([]any, 0, len(v))
-		for _, item := range v {
-			if item != Mask {
-				out = append(out, WithoutMasks(item))
-			}
-		}
-
-		return out
-	case *ordered.Object:
-		out := ordered.New()
-		for _, key := range v.Keys() {
-			if item := v.Get(key); item != Mask {
-				out.SetValueForKey(key, WithoutMasks(item))
-			}
-		}
-
-		return out
-	}
-
-	return v
 }
 
 // RenameOrganization changes the organization's name in the links of a document's settings.

@@ -72,7 +72,6 @@ type Config struct {
 type Client struct {
 	cfg     Config
 	base    string
-	track   string   // see InTrack
 	rollout *Rollout // nil unless the client was returned by TrackRollout
 	review  Reviewer // nil unless the client was returned by Reviewed
 
@@ -164,14 +163,6 @@ func (c *Client) Direct() *Client {
 	out.cfg.Waves = nil
 	out.rollout = nil
 	out.review = nil
-	return &out
-}
-
-// InTrack returns a copy of c whose reads show the version of the desired state that an environment with promoteFrom
-// has, instead of the latest one.
-func (c *Client) InTrack(environment string) *Client {
-	out := *c
-	out.track = environment
 	return &out
 }
 
@@ -489,10 +480,6 @@ func (c *Client) roundTrip(
 	req.Header.Set("Prefer", spec.PreferAsync)
 	if op.Strict {
 		req.Header.Add("Prefer", spec.PreferStrict)
-	}
-
-	if c.track != "" && method == http.MethodGet {
-		req.Header.Set(spec.HeaderTrack, url.PathEscape(c.track))
 	}
 
 	c.authorize(req, op.Code)

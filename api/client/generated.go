@@ -26,7 +26,6 @@ func (c *Client) VerifyAccount(ctx context.Context, opts ...Option) (spec.Verifi
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListOrganizations(ctx context.Context, opts ...Option) ([]model.Organization, error) {
 	return items[model.Organization](ctx, c.request("organizations.list", "", opts))
 }
@@ -46,11 +45,9 @@ func (c *Client) CreateOrganization(ctx context.Context, body model.Organization
 //	GET /organizations/{org}
 //
 // Options:
-//   - [WithRequireSecrets]: Fail unless you may read the secrets of the whole organization.
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetOrganization(ctx context.Context, org string, opts ...Option) (model.Organization, error) {
 	return result[model.Organization](ctx, c.request("organizations.show", "", opts, org))
 }
@@ -94,7 +91,6 @@ func (c *Client) ListOrganizationGroups(ctx context.Context, org string, opts ..
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetOrganizationGroup(ctx context.Context, org string, group string, opts ...Option) (model.Group, error) {
 	return result[model.Group](ctx, c.request("groups.show", "", opts, org, group))
 }
@@ -131,7 +127,6 @@ func (c *Client) ListEnvironmentGroups(ctx context.Context, org string, env stri
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetEnvironmentGroup(ctx context.Context, org string, env string, group string, opts ...Option) (model.Group, error) {
 	return result[model.Group](ctx, c.request("environment.groups.show", "", opts, org, env, group))
 }
@@ -168,7 +163,6 @@ func (c *Client) ListHostGroups(ctx context.Context, org string, env string, hos
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetHostGroup(ctx context.Context, org string, env string, host string, group string, opts ...Option) (model.Group, error) {
 	return result[model.Group](ctx, c.request("host.groups.show", "", opts, org, env, host, group))
 }
@@ -198,7 +192,6 @@ func (c *Client) GetHostGroupTree(ctx context.Context, org string, env string, h
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListApplicationKeys(ctx context.Context, org string, opts ...Option) ([]model.ApplicationKey, error) {
 	return items[model.ApplicationKey](ctx, c.request("applicationkeys.list", "", opts, org))
 }
@@ -218,7 +211,6 @@ func (c *Client) CreateApplicationKey(ctx context.Context, org string, body mode
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetApplicationKey(ctx context.Context, org string, key string, opts ...Option) (model.ApplicationKey, error) {
 	return result[model.ApplicationKey](ctx, c.request("applicationkeys.show", "", opts, org, key))
 }
@@ -263,7 +255,6 @@ func (c *Client) DeleteApplicationKey(ctx context.Context, org string, key strin
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListOrganizationSettings(ctx context.Context, org string, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.list", "organization", opts, org))
 }
@@ -277,7 +268,6 @@ func (c *Client) ListOrganizationSettings(ctx context.Context, org string, opts 
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListDistributionSettings(ctx context.Context, org string, dist string, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.list", "distribution", opts, org, dist))
 }
@@ -291,7 +281,6 @@ func (c *Client) ListDistributionSettings(ctx context.Context, org string, dist 
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListPlatformSettings(ctx context.Context, org string, plat string, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.list", "platform", opts, org, plat))
 }
@@ -305,7 +294,6 @@ func (c *Client) ListPlatformSettings(ctx context.Context, org string, plat stri
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListEnvironmentSettings(ctx context.Context, org string, env string, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.list", "environment", opts, org, env))
 }
@@ -319,7 +307,6 @@ func (c *Client) ListEnvironmentSettings(ctx context.Context, org string, env st
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListHostSettings(ctx context.Context, org string, env string, host string, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.list", "host", opts, org, env, host))
 }
@@ -333,7 +320,6 @@ func (c *Client) ListHostSettings(ctx context.Context, org string, env string, h
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListApplicationContextSettings(ctx context.Context, org string, env string, host string, app string, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.list", "context", opts, org, env, host, app))
 }
@@ -347,7 +333,6 @@ func (c *Client) ListApplicationContextSettings(ctx context.Context, org string,
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListPlatformContextSettings(ctx context.Context, org string, env string, host string, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.list", "platformcontext", opts, org, env, host))
 }
@@ -361,7 +346,6 @@ func (c *Client) ListPlatformContextSettings(ctx context.Context, org string, en
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListDistributionContextSettings(ctx context.Context, org string, env string, host string, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.list", "distributioncontext", opts, org, env, host))
 }
@@ -375,7 +359,6 @@ func (c *Client) ListDistributionContextSettings(ctx context.Context, org string
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListRoleSettings(ctx context.Context, org string, role string, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.list", "role", opts, org, role))
 }
@@ -487,7 +470,6 @@ func (c *Client) CreateRoleSetting(ctx context.Context, org string, role string,
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetOrganizationSetting(ctx context.Context, org string, key string, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.show", "organization", opts, org, key))
 }
@@ -500,7 +482,6 @@ func (c *Client) GetOrganizationSetting(ctx context.Context, org string, key str
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetDistributionSetting(ctx context.Context, org string, dist string, key string, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.show", "distribution", opts, org, dist, key))
 }
@@ -513,7 +494,6 @@ func (c *Client) GetDistributionSetting(ctx context.Context, org string, dist st
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetPlatformSetting(ctx context.Context, org string, plat string, key string, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.show", "platform", opts, org, plat, key))
 }
@@ -526,7 +506,6 @@ func (c *Client) GetPlatformSetting(ctx context.Context, org string, plat string
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetEnvironmentSetting(ctx context.Context, org string, env string, key string, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.show", "environment", opts, org, env, key))
 }
@@ -539,7 +518,6 @@ func (c *Client) GetEnvironmentSetting(ctx context.Context, org string, env stri
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetHostSetting(ctx context.Context, org string, env string, host string, key string, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.show", "host", opts, org, env, host, key))
 }
@@ -552,7 +530,6 @@ func (c *Client) GetHostSetting(ctx context.Context, org string, env string, hos
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetApplicationContextSetting(ctx context.Context, org string, env string, host string, app string, key string, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.show", "context", opts, org, env, host, app, key))
 }
@@ -565,7 +542,6 @@ func (c *Client) GetApplicationContextSetting(ctx context.Context, org string, e
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetPlatformContextSetting(ctx context.Context, org string, env string, host string, key string, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.show", "platformcontext", opts, org, env, host, key))
 }
@@ -578,7 +554,6 @@ func (c *Client) GetPlatformContextSetting(ctx context.Context, org string, env 
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetDistributionContextSetting(ctx context.Context, org string, env string, host string, key string, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.show", "distributioncontext", opts, org, env, host, key))
 }
@@ -591,7 +566,6 @@ func (c *Client) GetDistributionContextSetting(ctx context.Context, org string, 
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetRoleSetting(ctx context.Context, org string, role string, key string, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.show", "role", opts, org, role, key))
 }
@@ -941,7 +915,6 @@ func (c *Client) GetHostSettingImpact(ctx context.Context, org string, env strin
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetSettingTree(ctx context.Context, org string, opts ...Option) (model.SettingTree, error) {
 	return result[model.SettingTree](ctx, c.request("tree.settings.list", "", opts, org))
 }
@@ -964,7 +937,6 @@ func (c *Client) GetOriginSetting(ctx context.Context, org string, env string, h
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListEnvironments(ctx context.Context, org string, opts ...Option) ([]model.Environment, error) {
 	return items[model.Environment](ctx, c.request("environments.list", "", opts, org))
 }
@@ -984,7 +956,6 @@ func (c *Client) CreateEnvironment(ctx context.Context, org string, body model.E
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetEnvironment(ctx context.Context, org string, env string, opts ...Option) (model.Environment, error) {
 	return result[model.Environment](ctx, c.request("environments.show", "", opts, org, env))
 }
@@ -1022,7 +993,6 @@ func (c *Client) CloneEnvironment(ctx context.Context, org string, env string, n
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListHosts(ctx context.Context, org string, env string, opts ...Option) ([]model.Host, error) {
 	return items[model.Host](ctx, c.request("hosts.list", "", opts, org, env))
 }
@@ -1042,7 +1012,6 @@ func (c *Client) CreateHost(ctx context.Context, org string, env string, body mo
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetHost(ctx context.Context, org string, env string, host string, opts ...Option) (model.Host, error) {
 	return result[model.Host](ctx, c.request("hosts.show", "", opts, org, env, host))
 }
@@ -1079,7 +1048,6 @@ func (c *Client) CloneHost(ctx context.Context, org string, env string, host str
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListApplicationContexts(ctx context.Context, org string, env string, host string, opts ...Option) ([]model.ApplicationContext, error) {
 	return items[model.ApplicationContext](ctx, c.request("host.applications.list", "", opts, org, env, host))
 }
@@ -1102,7 +1070,6 @@ func (c *Client) InstallApplication(ctx context.Context, org string, env string,
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetApplicationContext(ctx context.Context, org string, env string, host string, app string, opts ...Option) (model.ApplicationContext, error) {
 	return result[model.ApplicationContext](ctx, c.request("host.applications.show", "", opts, org, env, host, app))
 }
@@ -1137,7 +1104,6 @@ func (c *Client) UninstallApplication(ctx context.Context, org string, env strin
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetPlatformContext(ctx context.Context, org string, env string, host string, opts ...Option) (model.PlatformContext, error) {
 	return result[model.PlatformContext](ctx, c.request("host.platform.show", "", opts, org, env, host))
 }
@@ -1164,7 +1130,6 @@ func (c *Client) DeletePlatformContext(ctx context.Context, org string, env stri
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetDistributionContext(ctx context.Context, org string, env string, host string, opts ...Option) (model.DistributionContext, error) {
 	return result[model.DistributionContext](ctx, c.request("host.distribution.show", "", opts, org, env, host))
 }
@@ -1334,7 +1299,6 @@ func (c *Client) AttachMachine(ctx context.Context, org string, env string, host
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetMachine(ctx context.Context, org string, env string, host string, opts ...Option) (model.Machine, error) {
 	return result[model.Machine](ctx, c.request("host.instance.show", "", opts, org, env, host))
 }
@@ -1468,7 +1432,6 @@ func (c *Client) ListChanges(ctx context.Context, org string, env string, host s
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetChange(ctx context.Context, org string, env string, host string, num int, opts ...Option) (model.ChangeView, error) {
 	return result[model.ChangeView](ctx, c.request("host.changes.show", "", opts, org, env, host, num))
 }
@@ -1505,7 +1468,6 @@ func (c *Client) ListDrift(ctx context.Context, org string, env string, host str
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetDrift(ctx context.Context, org string, env string, host string, app string, collection string, id string, opts ...Option) (model.Drift, error) {
 	return result[model.Drift](ctx, c.request("host.compliance.show", "", opts, org, env, host, app, collection, id))
 }
@@ -1723,7 +1685,6 @@ func (c *Client) ListHostOtherLog(ctx context.Context, org string, env string, h
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListPlatforms(ctx context.Context, org string, opts ...Option) ([]model.Platform, error) {
 	return items[model.Platform](ctx, c.request("platforms.list", "", opts, org))
 }
@@ -1747,7 +1708,6 @@ func (c *Client) CreatePlatform(ctx context.Context, org string, body model.Plat
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetPlatform(ctx context.Context, org string, plat string, opts ...Option) (model.Platform, error) {
 	return result[model.Platform](ctx, c.request("platforms.show", "", opts, org, plat))
 }
@@ -1798,7 +1758,6 @@ func (c *Client) ListImageParameters(ctx context.Context, org string, plat strin
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListDistributions(ctx context.Context, org string, opts ...Option) ([]model.Distribution, error) {
 	return items[model.Distribution](ctx, c.request("distributions.list", "", opts, org))
 }
@@ -1822,7 +1781,6 @@ func (c *Client) CreateDistribution(ctx context.Context, org string, body model.
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetDistribution(ctx context.Context, org string, dist string, opts ...Option) (model.Distribution, error) {
 	return result[model.Distribution](ctx, c.request("distributions.show", "", opts, org, dist))
 }
@@ -1880,7 +1838,6 @@ func (c *Client) ListFlavors(ctx context.Context, opts ...Option) ([]model.Flavo
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetFlavor(ctx context.Context, flavor string, opts ...Option) (model.Flavor, error) {
 	return result[model.Flavor](ctx, c.request("flavors.show", "", opts, flavor))
 }
@@ -1893,7 +1850,6 @@ func (c *Client) GetFlavor(ctx context.Context, flavor string, opts ...Option) (
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListApplications(ctx context.Context, org string, opts ...Option) ([]model.Application, error) {
 	return items[model.Application](ctx, c.request("applications.list", "", opts, org))
 }
@@ -1914,7 +1870,6 @@ func (c *Client) CreateApplication(ctx context.Context, org string, body model.A
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetApplication(ctx context.Context, org string, app string, opts ...Option) (model.Application, error) {
 	return result[model.Application](ctx, c.request("applications.show", "", opts, org, app))
 }
@@ -1966,7 +1921,6 @@ func (c *Client) UnlockApplication(ctx context.Context, org string, app string, 
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListApplicationFiles(ctx context.Context, org string, app string, opts ...Option) ([]model.File, error) {
 	return items[model.File](ctx, c.request("files.list", "application", opts, org, app))
 }
@@ -1979,7 +1933,6 @@ func (c *Client) ListApplicationFiles(ctx context.Context, org string, app strin
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListDistributionFiles(ctx context.Context, org string, dist string, opts ...Option) ([]model.File, error) {
 	return items[model.File](ctx, c.request("files.list", "distribution", opts, org, dist))
 }
@@ -1992,7 +1945,6 @@ func (c *Client) ListDistributionFiles(ctx context.Context, org string, dist str
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListPlatformFiles(ctx context.Context, org string, plat string, opts ...Option) ([]model.File, error) {
 	return items[model.File](ctx, c.request("files.list", "platform", opts, org, plat))
 }
@@ -2026,7 +1978,6 @@ func (c *Client) CreatePlatformFile(ctx context.Context, org string, plat string
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetApplicationFile(ctx context.Context, org string, app string, file string, opts ...Option) (model.File, error) {
 	return result[model.File](ctx, c.request("files.show", "application", opts, org, app, file))
 }
@@ -2039,7 +1990,6 @@ func (c *Client) GetApplicationFile(ctx context.Context, org string, app string,
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetDistributionFile(ctx context.Context, org string, dist string, file string, opts ...Option) (model.File, error) {
 	return result[model.File](ctx, c.request("files.show", "distribution", opts, org, dist, file))
 }
@@ -2052,7 +2002,6 @@ func (c *Client) GetDistributionFile(ctx context.Context, org string, dist strin
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetPlatformFile(ctx context.Context, org string, plat string, file string, opts ...Option) (model.File, error) {
 	return result[model.File](ctx, c.request("files.show", "platform", opts, org, plat, file))
 }
@@ -2158,7 +2107,6 @@ func (c *Client) UploadPlatformFile(ctx context.Context, org string, plat string
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListApplicationParameters(ctx context.Context, org string, app string, opts ...Option) ([]model.Parameter, error) {
 	return items[model.Parameter](ctx, c.request("parameters.list", "application", opts, org, app))
 }
@@ -2171,7 +2119,6 @@ func (c *Client) ListApplicationParameters(ctx context.Context, org string, app 
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListDistributionParameters(ctx context.Context, org string, dist string, opts ...Option) ([]model.Parameter, error) {
 	return items[model.Parameter](ctx, c.request("parameters.list", "distribution", opts, org, dist))
 }
@@ -2184,7 +2131,6 @@ func (c *Client) ListDistributionParameters(ctx context.Context, org string, dis
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListPlatformParameters(ctx context.Context, org string, plat string, opts ...Option) ([]model.Parameter, error) {
 	return items[model.Parameter](ctx, c.request("parameters.list", "platform", opts, org, plat))
 }
@@ -2218,7 +2164,6 @@ func (c *Client) CreatePlatformParameter(ctx context.Context, org string, plat s
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetApplicationParameter(ctx context.Context, org string, app string, param string, opts ...Option) (model.Parameter, error) {
 	return result[model.Parameter](ctx, c.request("parameters.show", "application", opts, org, app, param))
 }
@@ -2231,7 +2176,6 @@ func (c *Client) GetApplicationParameter(ctx context.Context, org string, app st
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetDistributionParameter(ctx context.Context, org string, dist string, param string, opts ...Option) (model.Parameter, error) {
 	return result[model.Parameter](ctx, c.request("parameters.show", "distribution", opts, org, dist, param))
 }
@@ -2244,7 +2188,6 @@ func (c *Client) GetDistributionParameter(ctx context.Context, org string, dist 
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetPlatformParameter(ctx context.Context, org string, plat string, param string, opts ...Option) (model.Parameter, error) {
 	return result[model.Parameter](ctx, c.request("parameters.show", "platform", opts, org, plat, param))
 }
@@ -2342,7 +2285,6 @@ func (c *Client) UploadDistributionPicture(ctx context.Context, org string, dist
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListJobs(ctx context.Context, org string, opts ...Option) ([]model.Job, error) {
 	return items[model.Job](ctx, c.request("jobs.list", "", opts, org))
 }
@@ -2362,7 +2304,6 @@ func (c *Client) CreateJob(ctx context.Context, org string, body model.Job, opts
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetJob(ctx context.Context, org string, job string, opts ...Option) (model.Job, error) {
 	return result[model.Job](ctx, c.request("jobs.show", "", opts, org, job))
 }
@@ -2408,7 +2349,6 @@ func (c *Client) RunJob(ctx context.Context, org string, job string, opts ...Opt
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListHostgroups(ctx context.Context, org string, opts ...Option) ([]model.Hostgroup, error) {
 	return items[model.Hostgroup](ctx, c.request("hostgroups.list", "", opts, org))
 }
@@ -2428,7 +2368,6 @@ func (c *Client) CreateHostgroup(ctx context.Context, org string, body model.Hos
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetHostgroup(ctx context.Context, org string, hg string, opts ...Option) (model.Hostgroup, error) {
 	return result[model.Hostgroup](ctx, c.request("hostgroups.show", "", opts, org, hg))
 }
@@ -2459,7 +2398,6 @@ func (c *Client) DeleteHostgroup(ctx context.Context, org string, hg string, opt
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListHostgroupSettings(ctx context.Context, org string, hg string, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("hostgroups.settings.list", "", opts, org, hg))
 }
@@ -2483,7 +2421,6 @@ func (c *Client) CreateHostgroupSetting(ctx context.Context, org string, hg stri
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetHostgroupSetting(ctx context.Context, org string, hg string, key string, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("hostgroups.settings.show", "", opts, org, hg, key))
 }
@@ -2531,7 +2468,6 @@ func (c *Client) SetHostgroupSettings(ctx context.Context, org string, hg string
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListRpmModules(ctx context.Context, org string, app string, opts ...Option) ([]model.RpmModule, error) {
 	return items[model.RpmModule](ctx, c.request("applications.rpmmodules.list", "", opts, org, app))
 }
@@ -2551,7 +2487,6 @@ func (c *Client) CreateRpmModule(ctx context.Context, org string, app string, bo
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetRpmModule(ctx context.Context, org string, app string, mod string, opts ...Option) (model.RpmModule, error) {
 	return result[model.RpmModule](ctx, c.request("applications.rpmmodules.show", "", opts, org, app, mod))
 }
@@ -2581,7 +2516,6 @@ func (c *Client) DeleteRpmModule(ctx context.Context, org string, app string, mo
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListGits(ctx context.Context, org string, app string, opts ...Option) ([]model.Git, error) {
 	return items[model.Git](ctx, c.request("applications.gits.list", "", opts, org, app))
 }
@@ -2601,7 +2535,6 @@ func (c *Client) CreateGit(ctx context.Context, org string, app string, body mod
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetGit(ctx context.Context, org string, app string, git string, opts ...Option) (model.Git, error) {
 	return result[model.Git](ctx, c.request("applications.gits.show", "", opts, org, app, git))
 }
@@ -2632,7 +2565,6 @@ func (c *Client) DeleteGit(ctx context.Context, org string, app string, git stri
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListOrchestrations(ctx context.Context, org string, opts ...Option) ([]model.Orchestration, error) {
 	return items[model.Orchestration](ctx, c.request("orchestrations.list", "", opts, org))
 }
@@ -2652,7 +2584,6 @@ func (c *Client) CreateOrchestration(ctx context.Context, org string, body model
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetOrchestration(ctx context.Context, org string, orch string, opts ...Option) (model.Orchestration, error) {
 	return result[model.Orchestration](ctx, c.request("orchestrations.show", "", opts, org, orch))
 }
@@ -2745,7 +2676,6 @@ func (c *Client) RestartOrchestrationContext(ctx context.Context, org string, or
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListOrchestrationHandlers(ctx context.Context, org string, orch string, opts ...Option) ([]model.OrchestrationHandler, error) {
 	return items[model.OrchestrationHandler](ctx, c.request("orchestrations.handlers.list", "", opts, org, orch))
 }
@@ -2765,7 +2695,6 @@ func (c *Client) CreateOrchestrationHandler(ctx context.Context, org string, orc
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetOrchestrationHandler(ctx context.Context, org string, orch string, handler string, opts ...Option) (model.OrchestrationHandler, error) {
 	return result[model.OrchestrationHandler](ctx, c.request("orchestrations.handlers.show", "", opts, org, orch, handler))
 }
@@ -2819,7 +2748,6 @@ func (c *Client) RunHostOrchestration(ctx context.Context, org string, env strin
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListPipelines(ctx context.Context, org string, opts ...Option) ([]model.Pipeline, error) {
 	return items[model.Pipeline](ctx, c.request("pipelines.list", "", opts, org))
 }
@@ -2839,7 +2767,6 @@ func (c *Client) CreatePipeline(ctx context.Context, org string, body model.Pipe
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetPipeline(ctx context.Context, org string, pipe string, opts ...Option) (model.Pipeline, error) {
 	return result[model.Pipeline](ctx, c.request("pipelines.show", "", opts, org, pipe))
 }
@@ -2925,7 +2852,6 @@ func (c *Client) RestartPipelineContext(ctx context.Context, org string, pipe st
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListStages(ctx context.Context, org string, pipe string, opts ...Option) ([]model.Stage, error) {
 	return items[model.Stage](ctx, c.request("pipelines.stages.list", "", opts, org, pipe))
 }
@@ -2945,7 +2871,6 @@ func (c *Client) CreateStage(ctx context.Context, org string, pipe string, body 
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetStage(ctx context.Context, org string, pipe string, stage string, opts ...Option) (model.Stage, error) {
 	return result[model.Stage](ctx, c.request("pipelines.stages.show", "", opts, org, pipe, stage))
 }
@@ -2975,7 +2900,6 @@ func (c *Client) DeleteStage(ctx context.Context, org string, pipe string, stage
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListSteps(ctx context.Context, org string, pipe string, stage string, opts ...Option) ([]model.Step, error) {
 	return items[model.Step](ctx, c.request("pipelines.stages.steps.list", "", opts, org, pipe, stage))
 }
@@ -2995,7 +2919,6 @@ func (c *Client) CreateStep(ctx context.Context, org string, pipe string, stage 
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetStep(ctx context.Context, org string, pipe string, stage string, step string, opts ...Option) (model.Step, error) {
 	return result[model.Step](ctx, c.request("pipelines.stages.steps.show", "", opts, org, pipe, stage, step))
 }
@@ -3025,7 +2948,6 @@ func (c *Client) DeleteStep(ctx context.Context, org string, pipe string, stage 
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListWebhooks(ctx context.Context, org string, opts ...Option) ([]model.Webhook, error) {
 	return items[model.Webhook](ctx, c.request("webhooks.list", "", opts, org))
 }
@@ -3045,7 +2967,6 @@ func (c *Client) CreateWebhook(ctx context.Context, org string, body model.Webho
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetWebhook(ctx context.Context, org string, hook string, opts ...Option) (model.Webhook, error) {
 	return result[model.Webhook](ctx, c.request("webhooks.show", "", opts, org, hook))
 }
@@ -3083,7 +3004,6 @@ func (c *Client) RunWebhook(ctx context.Context, org string, hook string, opts .
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListNotificationChannels(ctx context.Context, org string, opts ...Option) ([]model.NotificationChannel, error) {
 	return items[model.NotificationChannel](ctx, c.request("notifications.list", "", opts, org))
 }
@@ -3103,7 +3023,6 @@ func (c *Client) CreateNotificationChannel(ctx context.Context, org string, body
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetNotificationChannel(ctx context.Context, org string, channel string, opts ...Option) (model.NotificationChannel, error) {
 	return result[model.NotificationChannel](ctx, c.request("notifications.show", "", opts, org, channel))
 }
@@ -3936,7 +3855,7 @@ func (c *Client) StartRollout(ctx context.Context, org string, body model.Action
 	return result[model.Rollout](ctx, c.request("rollouts.start", "", opts, org).json(body))
 }
 
-// ApplySite applies a site's requests in one transaction, with one rollout and one change per host.
+// ApplySite applies a site in one transaction, with one rollout and one change per host.
 //
 //	POST /organizations/{org}/_apply
 //
@@ -3946,8 +3865,25 @@ func (c *Client) StartRollout(ctx context.Context, org string, body model.Action
 //   - [WithCanary]: Host that receives the change before all others.
 //   - [WithCheck]: Shell command that must succeed on each host after the change. It is retried for up to 5 minutes.
 //   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
-func (c *Client) ApplySite(ctx context.Context, org string, body model.SiteWrites, opts ...Option) (model.Site, error) {
+func (c *Client) ApplySite(ctx context.Context, org string, body model.SiteRequest, opts ...Option) (model.Site, error) {
 	return result[model.Site](ctx, c.request("sites.apply", "", opts, org).json(body))
+}
+
+// CompareSite returns the contents of a site that the server lacks, or else the differences. It changes nothing.
+//
+//	POST /organizations/{org}/_compare
+func (c *Client) CompareSite(ctx context.Context, org string, body model.SiteRequest, opts ...Option) (model.SiteComparison, error) {
+	return result[model.SiteComparison](ctx, c.request("sites.compare", "", opts, org).json(body))
+}
+
+// ExportSite returns an organization's configuration in the form of a site.
+//
+//	GET /organizations/{org}/_export
+//
+// Options:
+//   - [WithUnmasked]: Include all secrets, or fail if you may not read some of them.
+func (c *Client) ExportSite(ctx context.Context, org string, opts ...Option) (model.SiteExport, error) {
+	return result[model.SiteExport](ctx, c.request("sites.export", "", opts, org))
 }
 
 // ListSites returns each site with the objects that it owns and its last apply.
@@ -4363,7 +4299,6 @@ func (c *Client) Search(ctx context.Context, org string, opts ...Option) (spec.S
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListRoles(ctx context.Context, org string, opts ...Option) ([]model.Role, error) {
 	return items[model.Role](ctx, c.request("roles.list", "", opts, org))
 }
@@ -4386,7 +4321,6 @@ func (c *Client) CreateRole(ctx context.Context, org string, body model.Role, op
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetRole(ctx context.Context, org string, role string, opts ...Option) (model.Role, error) {
 	return result[model.Role](ctx, c.request("roles.show", "", opts, org, role))
 }
@@ -4683,7 +4617,6 @@ func (c *Client) UpdateAdvisories(ctx context.Context, content []byte, opts ...O
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) ListWorkflows(ctx context.Context, org string, opts ...Option) ([]model.Workflow, error) {
 	return items[model.Workflow](ctx, c.request("workflows.list", "", opts, org))
 }
@@ -4703,7 +4636,6 @@ func (c *Client) CreateWorkflow(ctx context.Context, org string, body model.Work
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
 func (c *Client) GetWorkflow(ctx context.Context, org string, workflow string, opts ...Option) (model.Workflow, error) {
 	return result[model.Workflow](ctx, c.request("workflows.show", "", opts, org, workflow))
 }
@@ -5486,9 +5418,6 @@ func WithRefused(value bool) Option { return withQuery("refused", value) }
 // WithRelease sets the query parameter release.
 func WithRelease(value string) Option { return withQuery("release", value) }
 
-// WithRequireSecrets sets the query parameter require_secrets.
-func WithRequireSecrets(value bool) Option { return withQuery("require_secrets", value) }
-
 // WithResource sets the query parameter resource.
 func WithResource(value string) Option { return withQuery("resource", value) }
 
@@ -5500,9 +5429,6 @@ func WithReveal(value bool) Option { return withQuery("reveal", value) }
 
 // WithSchedule sets the query parameter schedule.
 func WithSchedule(value string) Option { return withQuery("schedule", value) }
-
-// WithSealedDigests sets the query parameter sealed_digests.
-func WithSealedDigests(value bool) Option { return withQuery("sealed_digests", value) }
 
 // WithSeconds sets the query parameter seconds.
 func WithSeconds(value int) Option { return withQuery("seconds", value) }
@@ -5573,6 +5499,9 @@ func WithTriggerOrchestrationHandler(value bool) Option {
 
 // WithUnfinishedSite sets the query parameter unfinished_site.
 func WithUnfinishedSite(value string) Option { return withQuery("unfinished_site", value) }
+
+// WithUnmasked sets the query parameter unmasked.
+func WithUnmasked(value bool) Option { return withQuery("unmasked", value) }
 
 // WithUntil sets the query parameter until.
 func WithUntil(value string) Option { return withQuery("until", value) }

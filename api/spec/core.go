@@ -48,8 +48,7 @@ func coreAccount() []Row {
 func coreOrganizations() []Row {
 	create := []Param{param[bool]("populate",
 		"Also create an example environment, platform, distribution and application.")}
-	show := []Param{param[bool]("require_secrets", "Fail unless you may read the secrets of the whole organization.")}
-	return slices.Concat(typeRows("organization", objects{renames: true, create: create, show: show}), []Row{
+	return slices.Concat(typeRows("organization", objects{renames: true, create: create}), []Row{
 		{
 			Name:     "access.set",
 			Method:   POST,

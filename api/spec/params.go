@@ -165,8 +165,7 @@ func waveParams(more ...Param) []Param {
 
 func secretParams(more ...Param) []Param {
 	return append(more, param[bool]("secret_only", "Show only secret settings."),
-		param[bool]("no_secret", "Omit secret settings."), obfuscateParam(),
-		param[bool](ParamSealedDigests, "Include digests of the sealed settings that you may edit but not read."))
+		param[bool]("no_secret", "Omit secret settings."), obfuscateParam())
 }
 
 func triggerParams(more ...Param) []Param {

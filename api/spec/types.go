@@ -1,9 +1,7 @@
 package spec
 
 import (
-	"crypto/sha256"
 	"encoding/json"
-	"fmt"
 
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -130,26 +128,12 @@ const (
 	HeaderChanges   = "X-Muster-Changes"  // progress after waiting: "processed=3, failed=1, pending=0"
 )
 
-// Headers about environments with promoteFrom. Their values are percent-encoded names of environments.
-const (
-	// HeaderTrack makes a read show the environment's version of the desired state instead of the latest one.
-	HeaderTrack = "X-Muster-Track"
-	// HeaderAwaitedBy is in a response once for each environment that gets the new revision only by promotion.
-	HeaderAwaitedBy = "X-Muster-Awaited-By"
-)
+// HeaderAwaitedBy is in a response once for each environment that gets the new revision only by promotion. Its value is
+// the environment's percent-encoded name.
+const HeaderAwaitedBy = "X-Muster-Awaited-By"
 
 // HeaderIdempotencyKey identifies a request, so that it takes effect only once even if it is sent again.
 const HeaderIdempotencyKey = "Idempotency-Key"
-
-// ParamSealedDigests is the query parameter with which an author who may not read secrets can tell whether a sealed
-// setting has changed. Its sealed text is then replaced with the result of SealedDigest.
-const ParamSealedDigests = "sealed_digests"
-
-// SealedDigest identifies a sealed text. Sealing is randomized, so the digest can't confirm a guess of the secret.
-// Unlike the text, it reveals no length, and cannot be written back later.
-func SealedDigest(sealed string) string {
-	return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(sealed)))
-}
 
 // PreferStrict is the value of the Prefer header (RFC 7240) that makes the server reject a body if any part of it would
 // have no effect. Without it, the response has a HeaderWarning for each such part.

@@ -124,9 +124,9 @@ func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 	return doc
 }
 
-// Environment returns the API document of an environment, with the names of its hosts.
+// Environment returns the API document of an environment, without the names of its hosts, which depend on the caller.
 func Environment(r state.Reader, e *model.EnvironmentRow, show lookup.Show) model.Environment {
-	doc := model.Environment{
+	return model.Environment{
 		UUID:         e.ID,
 		Version:      e.Version,
 		Name:         e.Name,
@@ -140,12 +140,6 @@ func Environment(r state.Reader, e *model.EnvironmentRow, show lookup.Show) mode
 		DriftRule:    e.DriftRule,
 		Settings:     lookup.Settings(r, lookup.OwnerOf(e), show),
 	}
-
-	for _, h := range lookup.Hosts(r, e.OrgID, e.ID) {
-		doc.Hosts = append(doc.Hosts, h.Name)
-	}
-
-	return doc
 }
 
 // Organization returns the API document of an organization. It includes the access keys, which the caller must remove

@@ -20,8 +20,6 @@ type Show struct {
 	WithSite   bool   // name the site that owns each object and setting
 	Clear      *bool  // if not nil, set to true when a secret is shown in plaintext
 
-	// SealedDigest, if not nil, keeps NoSecret from omitting sealed settings, and replaces their sealed text.
-	SealedDigest func(sealed string) string
 }
 
 // NoteClear records that a secret was shown in plaintext.
@@ -103,17 +101,6 @@ func Settings(r state.Reader, o model.Owner, show Show) []model.Setting {
 // ShowSetting returns the document of a setting, masked according to show. It returns false if show excludes the
 // setting. declared describes the parameters with the same key.
 func ShowSetting(row *model.SettingRow, declared Declared, show Show) (model.Setting, bool) {
-	if show.NoSecret && show.SealedDigest != nil && row.Sealed != "" {
-		return model.Setting{
-			UUID:    row.ID,
-			Version: row.Version,
-			Key:     row.Name,
-			Value:   json.RawMessage(Mask),
-			Schema:  model.SecretSchema(nil),
-			Sealed:  show.SealedDigest(row.Sealed),
-		}, true
-	}
-
 	s := SettingDoc(row)
 	if len(s.Schema) == 0 {
 		s.Schema = declared.Schema

@@ -179,7 +179,7 @@ func (c *Checkout) AddBase(id string) error {
 func (c *Checkout) Exported() []string { return c.readIDs(exportedFile) }
 
 // SetExported stores the IDs of the objects and settings that an export has written into the directory. The server has
-// no record of the site until its first apply, which could otherwise not prune what the user has removed since.
+// no record of the site until its first apply, which could otherwise not delete what the user has removed since.
 func (c *Checkout) SetExported(ids []string) error { return c.writeIDs(exportedFile, ids) }
 
 // readIDs returns the lines of a state file. A file that cannot be read has none, which makes the checks stricter.

@@ -1,6 +1,7 @@
 package site
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -28,23 +29,19 @@ const (
 
 // Difference is an object that differs between the server and the directory.
 type Difference struct {
-	Action string  `json:"action"`
-	Kind   string  `json:"kind"`
-	Path   string  `json:"path"`
-	Fields []Field `json:"fields,omitempty"` // of an update
+	Action string
+	Path   string
+	Fields []Field // of an update
 
 	local, server *Object
-	// all lists every object on the server, including objects outside the compared part. Only deletions set it.
-	all []*Object
 }
 
 // Field is one difference in an object. It never contains a secret.
 type Field struct {
-	Name   string `json:"field"` // "description", "settings/port", "files/nginx.conf content"
-	Server any    `json:"server,omitempty"`
-	Folder any    `json:"folder,omitempty"`
-	// Diff is a unified diff from the server's value to the local value. It replaces both for multiline strings.
-	Diff string `json:"diff,omitempty"`
+	// See model.SiteField.
+	Name           string
+	Server, Folder any
+	Diff           string
 
 	// list is the list that differs, and item is the name of the item in it. For a file's content, list is contentPart,
 	// and for a tree it is treePart. Both are empty for a field of the object's own document.
@@ -54,37 +51,23 @@ type Field struct {
 
 const contentPart = "content"
 
+// maxDiffed is the size of two versions of a file, in bytes, up to which a difference shows their lines.
+const maxDiffed = 1 << 20
+
 // Title returns a human-readable name for the object, such as "host Dev/web1".
-func (d *Difference) Title() string {
-	if d.local != nil {
-		return d.local.Title()
-	}
+func (d *Difference) Title() string { return cmp.Or(d.local, d.server).Title() }
 
-	return d.server.Title()
-}
-
-// Extra reports whether applying the difference would only delete things that the server has and the directory lacks.
-func (d *Difference) Extra() bool {
-	return d.Action == Delete ||
-		(d.Action == Update && !slices.ContainsFunc(d.Fields, func(f Field) bool { return !f.extra }))
-}
-
-// Compare returns the differences between a local tree and the server's tree. server is nil if the organization does
-// not exist.
+// Compare returns the differences between a local tree and the server's tree.
 //
 // The differences are in an order in which they can be applied: creations and updates first, then deletions in reverse
 // order of creation. An object is only deleted if the local tree lists its collection completely.
 func Compare(local, server *Tree) []Difference {
-	onServer := map[string]*Object{}
-	if server != nil {
-		onServer = server.byPath()
-	}
-
+	onServer := server.byPath()
 	var out []Difference
 
 	// usedFirst moves each role after the roles that its selector refers to, and each environment after its source.
 	for _, o := range usedFirst(local.Objects) {
-		d := Difference{Action: Create, Kind: o.Type.Title, Path: o.home, local: o, server: onServer[o.home]}
+		d := Difference{Action: Create, Path: o.home, local: o, server: onServer[o.home]}
 		if d.server != nil {
 			d.Action = Update
 			d.Fields = diffObject(o, d.server)
@@ -93,10 +76,6 @@ func Compare(local, server *Tree) []Difference {
 		if d.server == nil || len(d.Fields) > 0 {
 			out = append(out, d)
 		}
-	}
-
-	if server == nil {
-		return out
 	}
 
 	inLocal := local.byPath()
@@ -110,13 +89,7 @@ func Compare(local, server *Tree) []Difference {
 
 		deleted[o] = deleted[o.owner] || local.complete[collection(o.owner, o.Type)]
 		if deleted[o] && !deleted[o.owner] { // otherwise it is deleted with its owner
-			deletions = append(deletions, Difference{
-				Action: Delete,
-				Kind:   o.Type.Title,
-				Path:   o.home,
-				server: o,
-				all:    server.all().Objects,
-			})
+			deletions = append(deletions, Difference{Action: Delete, Path: o.home, server: o})
 		}
 	}
 
@@ -168,8 +141,7 @@ func diffObject(local, server *Object) []Field {
 
 	// Saving an object that has lost its owner, such as a deleted CI key, takes it over and starts it again. That is only
 	// safe if a site declares it, because the server then replaces everything that the old owner has written.
-	isDeclared := local.source != "" && !local.onlyNamed
-	if server.ownerProblem != "" && isDeclared {
+	if server.ownerProblem != "" && !local.onlyNamed {
 		const takeover = "whoever applies this; fields that the site omits are reset"
 		out = append(out, Field{Name: "owner", Server: server.ownerProblem, Folder: takeover})
 	}
@@ -198,8 +170,14 @@ func diffKey(local, server *Object, key string) []Field {
 	current := server.plain(key)
 	desired := local.plain(key)
 
+	// Secrets are compared, but only their masks are displayed.
+	displayed := current
+	if server.unmasked != nil && archive.MaskedFields("", current) != nil {
+		current = server.unmasked.Get(key)
+	}
+
 	if local.embeds(key) && desired != nil {
-		return diffList(key, server.Doc, local)
+		return diffList(key, server, local)
 	}
 
 	// Labels are compared exactly. They are replaced as a whole, and a label named "version" is just a label.
@@ -211,12 +189,7 @@ func diffKey(local, server *Object, key string) []Field {
 		return []Field{newField(Field{Name: key}, current, desired)}
 	}
 
-	// ComodIT's format is either 1 or not specified.
-	isComodIT := func(format any) bool {
-		return format == nil || format == json.Number("0") || format == json.Number("1")
-	}
-
-	if key == "format" && local.Type.Name == "application" && isComodIT(current) && isComodIT(desired) {
+	if key == "format" && local.Type.Name == "application" && isComodITFormat(current) && isComodITFormat(desired) {
 		return nil
 	}
 
@@ -241,7 +214,12 @@ func diffKey(local, server *Object, key string) []Field {
 		return nil
 	}
 
-	return []Field{newField(Field{Name: key}, local.withoutSecrets(key, current), local.withoutSecrets(key, desired))}
+	return []Field{newField(Field{Name: key}, local.withoutSecrets(key, displayed), local.withoutSecrets(key, desired))}
+}
+
+// isComodITFormat reports whether an application's format is ComodIT's, which is either 1 or not specified.
+func isComodITFormat(format any) bool {
+	return format == nil || format == json.Number("0") || format == json.Number("1")
 }
 
 // membershipsDiffer reports whether a field of the object lists the users or groups of a format 2 application, and only
@@ -263,10 +241,10 @@ func declaredMemberships(accounts any) (declared []bool) {
 	return declared
 }
 
-// contentField adds two contents to a difference, or their sizes if they are binary.
+// contentField adds two contents to a difference, or their sizes if they are binary or large.
 func contentField(f Field, server, local []byte) Field {
 	f.Name += " content"
-	if utf8.Valid(server) && utf8.Valid(local) {
+	if len(server)+len(local) <= maxDiffed && utf8.Valid(server) && utf8.Valid(local) {
 		return newField(f, string(server), string(local))
 	}
 
@@ -300,35 +278,37 @@ func (o *Object) plain(key string) any {
 // diffList compares one list ("settings", "files" or "parameters") of the server's document with the same list of the
 // local object o, matching items by name.
 //
-// An item that only the server has is normally marked as extra, so it is deleted only when pruning. If o describes the
-// list completely, such an item is an ordinary difference, and so is a different order.
-func diffList(list string, server *ordered.Object, o *Object) []Field {
+// An item that only the server has is normally marked as extra, so it is deleted only if the site owns it. If o
+// describes the list completely, such an item is an ordinary difference, and so is a different order.
+func diffList(list string, current, o *Object) []Field {
 	var out []Field
+	server := current.Doc
 	local := o.Doc
 	isComplete := o.whole && list != "settings"
 	serverItems := items(server, list)
+	unmaskedItems := items(cmp.Or(current.unmasked, server), list)
 	localItems := items(local, list)
 	for _, name := range itemNames(local, list) {
-		serverItem := serverItems[name]
+		serverItem := unmaskedItems[name]
 		localItem := localItems[name]
 		f := Field{Name: list + "/" + name, list: list, item: name}
 		if list == "settings" {
 			localItem = withoutServerValues(localItem)
-			serverItem = withSealedText(serverItem, localItem)
 		}
 
 		switch {
 		case list == "settings" && serverItem == nil && isUnknownSecret(localItem):
-			// The secret cannot be created without its value. MissingSecrets reports it.
+			// The secret cannot be created without its value. missingSecrets reports it.
 		case list == "settings" && isAlreadyGenerated(serverItem, localItem):
 			// A secret is generated only once.
 		case serverItem == nil:
 			out = append(out, newField(f, nil, withoutSecrets(localItem)))
 		// matches ignores the fields that its second argument lacks, so a complete item is compared in both directions. A
-		// setting from a YAML site also differs if its value now comes from another source, such as a link.
+		// setting also differs if its value now comes from another source, such as a link.
 		case !matches(serverItem, localItem), isComplete && !matches(localItem, serverItem),
-			list == "settings" && o.source != "" && !sameSource(serverItem, localItem):
-			out = append(out, newField(f, displayedBeside(serverItem, localItem), displayedBeside(localItem, serverItem)))
+			list == "settings" && !sameSource(serverItem, localItem):
+			masked := serverItems[name]
+			out = append(out, newField(f, displayedBeside(masked, localItem), displayedBeside(localItem, masked)))
 		}
 	}
 
@@ -349,19 +329,6 @@ func diffList(list string, server *ordered.Object, o *Object) []Field {
 	}
 
 	return out
-}
-
-// withSealedText returns the server's setting with the local sealed text, if the server has sent the digest of that
-// text in its place. server may be nil.
-func withSealedText(server, local *ordered.Object) *ordered.Object {
-	text, isSealed := local.Get("sealed").(string)
-	if server == nil || !isSealed || server.Get("sealed") != spec.SealedDigest(text) {
-		return server
-	}
-
-	server = server.Clone()
-	server.SetValueForKey("sealed", text)
-	return server
 }
 
 // displayedBeside is withoutSecrets for one of two versions of a setting or parameter. It also masks the value if only
@@ -609,8 +576,11 @@ func equal(a, b any) bool {
 	switch a := a.(type) {
 	case json.Number:
 		b, ok := b.(json.Number)
-		if !ok || a == b {
-			return ok
+
+		// The time for parsing a number grows with the square of its length.
+		const maxDigits = 1000
+		if !ok || a == b || len(a)+len(b) > maxDigits {
+			return a == b
 		}
 
 		fa, _, errA := big.ParseFloat(a.String(), 10, 512, big.ToNearestEven)

@@ -1,5 +1,5 @@
-// Package site reads and writes sites, compares them with a server, and builds the request that applies the
-// differences. A site is a directory of YAML files, with muster.yaml at the top, that describes an organization.
+// Package site reads and writes sites, compares them with an organization, and applies the differences. A site is a
+// directory of YAML files, with muster.yaml at the top, that describes an organization.
 //
 // Fields that only the server sets, such as uuid, version and state, are never compared.
 //

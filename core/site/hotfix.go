@@ -66,33 +66,60 @@ func (h Hotfix) changedUnits() map[unit]bool {
 // IsEmpty reports whether both versions of the site declare the same.
 func (h Hotfix) IsEmpty() bool { return len(h.changedUnits()) == 0 }
 
-// Restrict reduces c, the comparison of the edited site with an environment's version of the desired state, to what the
-// hotfix changes. base is the same comparison for the site before the hotfix.
+// compareHotfix compares the edited site with an environment's version of the desired state, and keeps only the
+// differences that come from the hotfix.
+func (c *Comparison) compareHotfix(h Hotfix, server *Tree) {
+	// The site's record lacks what an earlier hotfix has created, and what the latest state has deleted since.
+	c.assume(server.DeclaredIDs(h.Base))
+	c.record.Fields = map[string][]string{}
+	inBase := h.Base.byPath()
+	for _, o := range server.Objects {
+		if declared := inBase[o.home]; declared != nil {
+			c.record.Fields[idIn(o.Doc)] = declared.declaredFields()
+		}
+	}
+
+	base := *c
+	base.compare(h.Base, server)
+	c.compare(h.Edited, server)
+
+	// The rest of the result concerns the site as a whole.
+	known := newSet(base.result.Warnings)
+	warnings := slices.DeleteFunc(c.result.Warnings, func(warning string) bool { return known[warning] })
+	c.result = model.SiteComparison{Warnings: warnings}
+	c.Refusal = nil
+	c.refuseMissingSecrets(h.Edited.Objects, server.byPath())
+
+	c.restrict(h.changedUnits(), base.differences)
+	c.result.HasWrites = len(c.differences) > 0
+	if slices.ContainsFunc(c.differences, func(d Difference) bool { return d.machine() != nil }) {
+		c.Refusal = model.Errorf(model.Invalid, "a hotfix cannot create or destroy machines: apply the site normally")
+	}
+}
+
+// restrict reduces the differences to the units that a hotfix changes, and notes what else its environment lacks. base
+// has the differences of the site before the hotfix.
 //
 // It sets c.Refusal if the environment has another version of something that the hotfix changes. The hotfix would then
 // deliver more than its own edit, or undo another one.
-//
-// It returns a description of everything else that the site declares and the environment lacks.
-func (h Hotfix) Restrict(c *SiteComparison, base SiteComparison, environment string) (lacking []string) {
-	changed := h.changedUnits()
+func (c *Comparison) restrict(changed map[unit]bool, base []Difference) {
 	outdated := map[unit]bool{}
-	for _, d := range base.Differences {
+	for _, d := range base {
 		for _, u := range d.units() {
 			outdated[u] = true
 		}
 	}
 
-	restricted := SiteComparison{site: c.site}
-	for _, warning := range c.Warnings {
-		if !slices.Contains(base.Warnings, warning) {
-			restricted.Warnings = append(restricted.Warnings, warning)
-		}
+	changedPaths := set{}
+	for u := range changed {
+		changedPaths[u.path] = true
 	}
 
-	for _, d := range c.Differences {
-		isConcerned := d.Action == Create && hasChangedSetting(changed, d.Path)
+	var kept []Difference
+	for _, d := range c.differences {
+		isConcerned := d.Action == Create && changedPaths[d.Path]
 		if !isConcerned {
-			lacking = append(lacking, d.lackingIn(environment, changed)...)
+			c.result.Lacking = append(c.result.Lacking, d.lackingIn(c.request.Hotfix, changed)...)
 		}
 
 		d.Fields = slices.DeleteFunc(slices.Clone(d.Fields), func(f Field) bool { return !changed[unitOf(d.Path, f)] })
@@ -100,16 +127,15 @@ func (h Hotfix) Restrict(c *SiteComparison, base SiteComparison, environment str
 			continue
 		}
 
-		restricted.Differences = append(restricted.Differences, d)
+		kept = append(kept, d)
 		for _, u := range d.units() {
-			if outdated[u] && restricted.Refusal == nil {
-				restricted.Refusal = errOtherVersion(d, u, environment)
+			if outdated[u] && c.Refusal == nil {
+				c.Refusal = errOtherVersion(d, u, c.request.Hotfix)
 			}
 		}
 	}
 
-	*c = restricted
-	return lacking
+	c.differences = kept
 }
 
 // lackingIn describes the units of a difference that the site declares for an environment and that have a version for
@@ -161,16 +187,6 @@ func (d *Difference) describe(u unit) string {
 	}
 
 	return d.Title()
-}
-
-func hasChangedSetting(changed map[unit]bool, path string) bool {
-	for u := range changed {
-		if u.path == path && u.setting != "" {
-			return true
-		}
-	}
-
-	return false
 }
 
 func errOtherVersion(d Difference, u unit, environment string) error {

@@ -123,10 +123,13 @@ func (o *Object) addFlavor(flavor model.Flavor) {
 	}
 }
 
+// machineType is the name of the type of the objects from machineOf.
+const machineType = "instance"
+
 // machineOf returns an object that stands for a host's machine in a difference. It is not part of any tree.
 func machineOf(host *Object) *Object {
 	t := model.Type{
-		Name:   model.MachineClaim,
+		Name:   machineType,
 		Title:  "machine",
 		Owner:  "host",
 		Path:   "instance",
@@ -143,7 +146,7 @@ func machineOf(host *Object) *Object {
 // machine returns the object from machineOf if the difference creates or destroys a machine, and otherwise nil.
 func (d *Difference) machine() *Object {
 	for _, o := range []*Object{d.local, d.server} {
-		if o != nil && o.Type.Name == model.MachineClaim {
+		if o != nil && o.Type.Name == machineType {
 			return o
 		}
 	}
@@ -151,24 +154,9 @@ func (d *Difference) machine() *Object {
 	return nil
 }
 
-// AwaitsPlatform reports whether applying the difference only starts something that a platform has to finish.
-func (d *Difference) AwaitsPlatform() bool {
-	return d.machine() != nil || (d.Action == Delete && d.server.Machine != nil)
-}
-
-// applyMachine sends or records the request that creates or destroys a machine.
-func (a *applier) applyMachine(machine *Object) error {
-	verb := ".set"
-	if a.d.Action == Delete {
-		verb = ".delete"
-	}
-
-	return a.call(machine.op(machine.Type.Route+verb, a.org), nil)
-}
-
 // unwantedMachines returns the hosts on the server whose machines the site owns and no longer declares. inSite has the
 // site's objects by path.
-func unwantedMachines(server *Tree, inSite map[string]*Object, owned ownership) (hosts []*Object) {
+func unwantedMachines(server *Tree, inSite map[string]*Object, owned set) (hosts []*Object) {
 	for _, o := range server.Objects {
 		isWanted := inSite[o.home] != nil && inSite[o.home].wantsMachine
 		if o.Machine != nil && owned[idIn(o.Machine)] && owned.has(o) && !isWanted {
@@ -179,41 +167,85 @@ func unwantedMachines(server *Tree, inSite map[string]*Object, owned ownership) 
 	return hosts
 }
 
-// addMachines adds the differences that create the site's missing machines and destroy the machines of the hosts in
-// unwanted. onServer has the server's objects by path, and recorded is what the server has recorded as the site's.
-func (c *SiteComparison) addMachines(local *Tree, onServer map[string]*Object, unwanted []*Object, recorded ownership) {
+// addMachines adds the differences that create the site's missing machines, and that destroy the machines of the hosts
+// in unwanted if the request allows it. onServer has the server's objects by path.
+func (c *Comparison) addMachines(local *Tree, onServer map[string]*Object, unwanted []*Object) {
 	var added []Difference
 	for _, o := range local.Objects {
-		if o.wantsMachine && c.needsMachine(onServer[o.home], recorded) {
-			machine := machineOf(o)
-			added = append(added, Difference{Action: Create, Kind: machine.Type.Title, Path: machine.home, local: machine})
+		if o.wantsMachine && c.needsMachine(onServer[o.home]) {
+			added = append(added, Difference{Action: Create, Path: machineOf(o).home, local: machineOf(o)})
+			c.result.Machines = append(c.result.Machines, model.SiteMachine{Environment: o.owner.name, Host: o.name})
 		}
 	}
 
+	confirmed := c.confirmedDestructions(unwanted)
+	inSite := local.byPath()
 	for _, host := range unwanted {
-		machine := machineOf(host)
-		added = append(added, Difference{Action: Delete, Kind: machine.Type.Title, Path: machine.home, server: machine})
 		c.postponeDeletions(host)
+
+		// A hotfix needs the difference, to refuse it.
+		if !confirmed[host] && c.request.Hotfix == "" {
+			c.keepMachine(host, inSite[host.home] != nil)
+			continue
+		}
+
+		added = append(added, Difference{Action: Delete, Path: machineOf(host).home, server: machineOf(host)})
+		c.result.Machines = append(c.result.Machines, model.SiteMachine{
+			Environment: host.owner.name,
+			Host:        host.name,
+			IsDestroyed: true,
+			MachineID:   idIn(host.Machine),
+		})
 	}
 
 	// A host can only be deleted after the request to destroy its machine.
-	at := slices.IndexFunc(c.Differences, func(d Difference) bool { return d.Action == Delete })
+	at := slices.IndexFunc(c.differences, func(d Difference) bool { return d.Action == Delete })
 	if at < 0 {
-		at = len(c.Differences)
+		at = len(c.differences)
 	}
 
-	c.Differences = slices.Insert(c.Differences, at, added...)
+	c.differences = slices.Insert(c.differences, at, added...)
+}
+
+// confirmedDestructions returns the hosts in unwanted that the request names in Destroy.
+func (c *Comparison) confirmedDestructions(unwanted []*Object) map[*Object]bool {
+	byName := map[string][]*Object{}
+	for _, host := range unwanted {
+		byName[host.name] = append(byName[host.name], host)
+		byName[host.fullName()] = []*Object{host}
+	}
+
+	confirmed := map[*Object]bool{}
+	for _, name := range c.request.Destroy {
+		switch hosts := byName[name]; len(hosts) {
+		case 0: // not an error, so that the command can be repeated after the machine is gone
+			c.warn("nothing is destroyed for %.200q: the site has not dropped a machine of its own with this name", name)
+		case 1:
+			confirmed[hosts[0]] = true
+		default:
+			c.Refusal = model.Errorf(model.Conflict, "several hosts are named %s; nothing was done: "+
+				"specify the one to destroy as ENVIRONMENT/HOST", name)
+		}
+	}
+
+	return confirmed
+}
+
+// keepMachine leaves a machine that the site no longer declares running. If the site doesn't declare the host either,
+// the host stays exactly as it is. The site keeps owning it, so that a later apply can destroy the machine.
+func (c *Comparison) keepMachine(host *Object, isDeclared bool) {
+	c.result.Undestroyed = append(c.result.Undestroyed, host.fullName())
+	c.next.Lost = slices.DeleteFunc(c.next.Lost, func(id string) bool { return id == idIn(host.Doc) })
+	if !isDeclared {
+		c.differences = slices.DeleteFunc(c.differences, func(d Difference) bool { return d.server.within(host) })
+	}
 }
 
 // needsMachine reports whether a host whose machine the site declares must be provisioned. host is the server's
-// version, or nil. If the host has a machine, the site claims it.
-func (c *SiteComparison) needsMachine(host *Object, recorded ownership) bool {
+// version, or nil.
+func (c *Comparison) needsMachine(host *Object) bool {
 	if host == nil || host.Machine == nil {
 		return true
-	}
-
-	if !recorded[idIn(host.Machine)] {
-		c.Claims = append(c.Claims, model.SiteClaim{Type: model.MachineClaim, ID: idIn(host.Doc)})
 	}
 
 	switch {
@@ -223,7 +255,7 @@ func (c *SiteComparison) needsMachine(host *Object, recorded ownership) bool {
 	case host.Machine.Get("canProvision") == true:
 		return true
 	case host.Doc.Get("state") == string(model.HostProvisioning):
-		c.unfinished = append(c.unfinished, MachineWait{Environment: host.owner.name, Host: host.name})
+		c.result.Machines = append(c.result.Machines, model.SiteMachine{Environment: host.owner.name, Host: host.name})
 	}
 
 	return false
@@ -231,8 +263,8 @@ func (c *SiteComparison) needsMachine(host *Object, recorded ownership) bool {
 
 // postponeDeletions drops the deletions of what a host needs until its machine is destroyed: its platform, distribution
 // and applications. The next comparison finds them again.
-func (c *SiteComparison) postponeDeletions(host *Object) {
-	c.Differences = slices.DeleteFunc(c.Differences, func(d Difference) bool {
+func (c *Comparison) postponeDeletions(host *Object) {
+	c.differences = slices.DeleteFunc(c.differences, func(d Difference) bool {
 		if d.Action != Delete {
 			return false
 		}
@@ -248,40 +280,11 @@ func (c *SiteComparison) postponeDeletions(host *Object) {
 		}
 
 		if isNeeded {
-			c.HasPostponed = true
-			c.Warnings = append(c.Warnings, fmt.Sprintf("%s is no longer in the site, but can only be pruned once the "+
-				"machine of %s is destroyed", d.Title(), host.Title()))
+			c.result.HasPostponed = true
+			c.warn("%s is no longer in the site, but can only be deleted once the machine of %s is destroyed",
+				d.Title(), host.Title())
 		}
 
 		return isNeeded
 	})
-}
-
-// MachineWait is a machine that a platform is creating or destroying for a site.
-type MachineWait struct {
-	Environment, Host string
-	IsDestroyed       bool
-	MachineID         string // of the machine that is destroyed
-}
-
-// Machines returns the machines to wait for after c.Differences have been applied. They include the site's machines
-// that an earlier request has started to create.
-func (c *SiteComparison) Machines() []MachineWait {
-	all := slices.Clone(c.unfinished)
-	for _, d := range c.Differences {
-		machine := d.machine()
-		if machine == nil {
-			continue
-		}
-
-		host := machine.owner
-		wait := MachineWait{Environment: host.owner.name, Host: host.name, IsDestroyed: d.Action == Delete}
-		if wait.IsDestroyed {
-			wait.MachineID = idIn(host.Machine)
-		}
-
-		all = append(all, wait)
-	}
-
-	return all
 }

@@ -3,12 +3,12 @@ package site
 import (
 	"cmp"
 	"maps"
+	"path"
 	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/api/archive"
-	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/ordered"
@@ -21,19 +21,18 @@ type Object struct {
 	Contents map[string][]byte // by path in the object's directory: "files/nginx.conf", "thumb"
 	Machine  *ordered.Object   // a host's machine, if it has one; never applied
 
-	trees      map[string]*filetree.Tree // of an application, by name
-	name       string
-	home       string // path in the layout, from archive.Path
-	owner      *Object
-	tag        string // ETag of the server's response
-	hasSecrets bool   // the document has the secrets, not masks
-	hasDigests bool   // it was fetched with FetchOptions.SealedDigests
-	source     string // file and line in a site
+	trees    map[string]*filetree.Tree // of an application, by name
+	name     string
+	home     string // path in the layout, from archive.Path
+	owner    *Object
+	digests  map[string]string // of the contents that a request names, by their paths in Contents
+	unmasked *ordered.Object   // a server's Doc with the secrets that the caller may see; nil if Doc has no masks
+	source   string            // file and line in a site
 	// whole means that Doc is complete, so fields that it omits are cleared on the server.
 	whole bool
 	// onlyNamed means that a site declares none of the object's own fields, although it may declare settings and children.
 	onlyNamed bool
-	// wantsMachine means that a site declares a machine for the host.
+	// wantsMachine means that a site declares a machine for the host, or that an exported host has one.
 	wantsMachine bool
 	// usesDefaults means that the server adds its driver's parameters and templates to the platform.
 	usesDefaults bool
@@ -55,6 +54,18 @@ func newObject(t model.Type, owner *Object, name string) *Object {
 
 	o.home = archive.Path(t, above, name)
 	return o
+}
+
+// isWhole reports whether a site describes the objects of a type completely, so that a field that it omits is cleared.
+func isWhole(t model.Type) bool { return isWorkflow(t) || isRenamable(t) }
+
+// fullName returns the object's name after the names of its owners, such as "Dev/web1". It is "" for the organization.
+func (o *Object) fullName() string {
+	if o.owner == nil {
+		return ""
+	}
+
+	return path.Join(o.owner.fullName(), o.name)
 }
 
 // unusedParts returns a message for each part of the document that would have no effect.
@@ -82,45 +93,6 @@ func (o *Object) Title() string {
 	return strings.TrimSpace(o.Type.Title + " " + strings.Join(names, "/"))
 }
 
-// op returns the named API operation with the path parameters that identify o. more optionally holds the name and value
-// of one additional path parameter.
-func (o *Object) op(name, org string, more ...string) client.Op {
-	op := client.Op{Name: name, Params: map[string]string{"org": org}}
-	if word, _, _ := strings.Cut(name, "."); slices.Contains([]string{"settings", "files", "parameters", "thumb"}, word) {
-		op.Level = o.Type.Name // several types share these operations
-	}
-
-	for at := o; at.owner != nil; at = at.owner {
-		if at.Type.Param != "" {
-			op.Params[at.Type.Param] = at.name
-		}
-	}
-
-	if len(more) == 2 {
-		op.Params[more[0]] = more[1]
-	}
-
-	return op
-}
-
-// settingsOp returns an operation on the object's settings.
-func (o *Object) settingsOp(verb, org string, more ...string) client.Op {
-	if o.Type.Name == "hostgroup" {
-		return o.op("hostgroups.settings."+verb, org, more...)
-	}
-
-	return o.op("settings."+verb, org, more...)
-}
-
-// contentOp returns an operation on a file or the picture of the object.
-func (o *Object) contentOp(verb, org, content string) client.Op {
-	if file, ok := strings.CutPrefix(content, archive.FilesDir+"/"); ok {
-		return o.op("files.content."+verb, org, "file", file)
-	}
-
-	return o.op("thumb."+verb, org)
-}
-
 // collection returns the path of the collection with objects of type t that belong to owner.
 func collection(owner *Object, t model.Type) string { return owner.home + "/" + t.Path }
 
@@ -131,7 +103,7 @@ type Tree struct {
 	Dir          string          // directory of that site
 	Objects      []*Object       // in the order of creation
 	Declarations []Declaration   // of a site, with each owner before its objects
-	secrets      secretFiles     // nil until FetchSecrets is called
+	secrets      secretFiles     // nil unless it is an export with secrets
 	ignored      []string        // files in the directory that describe nothing
 	whole        *Tree           // the tree that Only selected this one from, or nil
 	complete     map[string]bool // the collections of which the tree has all objects
@@ -151,7 +123,7 @@ func (t *Tree) byPath() map[string]*Object {
 }
 
 // Only returns a tree with just the objects at or below the given paths, or t itself if there are no paths. Collections
-// outside the paths no longer count as complete, so nothing in them is pruned.
+// outside the paths no longer count as complete, so nothing in them is deleted.
 func (t *Tree) Only(paths ...string) *Tree {
 	if len(paths) == 0 {
 		return t

@@ -99,10 +99,10 @@ func namesInSelector(v any) (used []typedName) {
 	return used
 }
 
-// WithRenames returns the server's tree t with the paths that its objects have after the renames in a site, so that a
+// withRenames returns the server's tree t with the paths that its objects have after the renames in a site, so that a
 // comparison pairs them with the site's objects. A rename has no effect unless the server has the old name and lacks
 // the new one, so it can stay in the site after it has been applied. References in documents keep the old names.
-func (t *Tree) WithRenames(site *Tree) *Tree {
+func (t *Tree) withRenames(site *Tree) *Tree {
 	exists := map[typedName]bool{}
 	for _, o := range t.Objects {
 		exists[typedName{o.Type.Name, o.name}] = true
@@ -150,7 +150,7 @@ func (t *Tree) WithRenames(site *Tree) *Tree {
 // movedTo returns a copy of a server's object with another owner or name. A nil owner or an empty name stays as it is.
 func (o *Object) movedTo(owner *Object, name string) *Object {
 	out := *o
-	out.beforeRename = cmp.Or(o.beforeRename, o)
+	out.beforeRename = o
 	if owner != nil {
 		out.owner = owner
 	}
@@ -177,7 +177,7 @@ func withRenameFields(all []Difference, desired *Tree, onServer map[string]*Obje
 		i := slices.IndexFunc(all, func(d Difference) bool { return d.server == server })
 		if i < 0 {
 			i = 0
-			all = slices.Insert(all, i, Difference{Action: Update, Kind: o.Type.Title, Path: o.home, local: o, server: server})
+			all = slices.Insert(all, i, Difference{Action: Update, Path: o.home, local: o, server: server})
 		}
 
 		name := Field{Name: "name", Server: server.beforeRename.name, Folder: o.name, list: renamePart}
@@ -185,17 +185,6 @@ func withRenameFields(all []Difference, desired *Tree, onServer map[string]*Obje
 	}
 
 	return all
-}
-
-// withoutRenameFields reverses withRenameFields. It modifies all.
-func withoutRenameFields(all []Difference) []Difference {
-	for i := range all {
-		if all[i].renames() {
-			all[i].Fields = all[i].Fields[1:]
-		}
-	}
-
-	return slices.DeleteFunc(all, func(d Difference) bool { return d.Action == Update && len(d.Fields) == 0 })
 }
 
 // renames reports whether the object's name is one of its differences.

@@ -145,33 +145,30 @@ func nestApplicationSettings(role, settings *ordered.Object) {
 // withRenamedSettings returns a server's role with the keys that its settings have after applications are renamed. It
 // returns any other object unchanged.
 func (o *Object) withRenamedSettings(newNames map[typedName]string) *Object {
-	settings, _ := o.Doc.Get("settings").([]any)
 	if o.Type.Name != "role" {
 		return o
 	}
 
-	out := o
-	settings = slices.Clone(settings)
-	for i, setting := range settings {
-		qualified, _ := field(setting, "key").(string)
+	out := *o
+	out.Doc = withRenamedKeys(o.Doc, newNames)
+	out.unmasked = withRenamedKeys(cmp.Or(o.unmasked, o.Doc), newNames)
+	return &out
+}
+
+func withRenamedKeys(role *ordered.Object, newNames map[typedName]string) *ordered.Object {
+	settings := []any{}
+	byKey := items(role, "settings")
+	for _, qualified := range itemNames(role, "settings") {
+		setting := byKey[qualified].Clone()
 		name, key := model.SplitKey(qualified)
-		newName, isRenamed := newNames[typedName{"application", name}]
-		if !isRenamed {
-			continue
+		if newName, isRenamed := newNames[typedName{"application", name}]; isRenamed {
+			setting.SetValueForKey("key", model.QualifiedKey(newName, key))
 		}
 
-		if out == o {
-			copied := *o
-			copied.Doc = o.Doc.Clone()
-			copied.beforeRename = o
-			out = &copied
-		}
-
-		renamed := setting.(*ordered.Object).Clone()
-		renamed.SetValueForKey("key", model.QualifiedKey(newName, key))
-		settings[i] = renamed
-		out.Doc.SetValueForKey("settings", settings)
+		settings = append(settings, setting)
 	}
 
-	return out
+	role = role.Clone()
+	role.SetValueForKey("settings", settings)
+	return role
 }

@@ -1,15 +1,13 @@
 package site
 
 import (
-	"context"
-	"encoding/json"
+	"cmp"
 	"fmt"
 	"net/url"
 	"path"
 	"strings"
 
 	"github.com/muster-hq/muster/api/archive"
-	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
@@ -18,34 +16,18 @@ import (
 // SecretsDir is the directory of an exported site that has a file for each secret.
 const SecretsDir = "secrets"
 
-// FetchSecrets reads the secrets that are masked in a fetched tree, so that WriteSite includes them. It replaces each
-// mask with the tag that names the secret's file, so the tree can't be compared afterward. It returns a Conflict error
-// if an object has changed since Fetch, or if the server withholds a secret.
-func (t *Tree) FetchSecrets(ctx context.Context, c *client.Client) error {
+// ExtractSecrets makes WriteSite include the secrets of an export that has them. It replaces each mask with the tag
+// that names the secret's file. It returns a Conflict error if the server has withheld a secret.
+func (t *Tree) ExtractSecrets() error {
 	t.secrets = secretFiles{}
 	for _, o := range t.Objects {
-		if archive.MaskedFields("", o.Doc) == nil {
-			continue
-		}
-
-		var raw json.RawMessage
-		if err := c.Call(ctx, o.op(o.Type.Route+".show", t.Organization), &raw); err != nil {
-			return fmt.Errorf("read the secrets of %s: %w", o.Title(), err)
-		}
-
-		plain, err := ordered.DecodeObject(raw)
-		if err != nil {
-			return fmt.Errorf("read the secrets of %s: %w", o.Title(), err)
-		}
-
+		plain := cmp.Or(o.unmasked, o.Doc)
 		if masked := archive.MaskedFields("", plain); masked != nil {
 			return model.Errorf(model.Conflict, "the server returned %s for %s of %s: try again, or replace the value "+
 				"if that is its real text", archive.Mask, strings.Join(masked, ", "), o.Title())
 		}
 
-		if !t.secrets.extract(path.Join(SecretsDir, o.home), "", o.Doc, plain) {
-			return model.Errorf(model.Conflict, "%s changed during the export: try again", o.Title())
-		}
+		t.secrets.extract(path.Join(SecretsDir, o.home), "", o.Doc, plain)
 	}
 
 	return nil
@@ -55,21 +37,15 @@ func (t *Tree) FetchSecrets(ctx context.Context, c *client.Client) error {
 type secretFiles map[string][]byte
 
 // extract adds a file in dir for each masked field of doc, and puts its tag in the field. plain is the same document
-// without masks, and prefix starts the names of the files. It returns false if the two documents don't correspond.
-func (files secretFiles) extract(dir, prefix string, doc *ordered.Object, plain any) bool {
-	if doc.Get("uuid") != field(plain, "uuid") || doc.Get("version") != field(plain, "version") {
-		return false
-	}
-
+// without masks, and prefix starts the names of the files.
+func (files secretFiles) extract(dir, prefix string, doc *ordered.Object, plain any) {
 	for _, key := range doc.Keys() {
 		list, isList := doc.Get(key).([]any)
 		secret := field(plain, key)
 		switch {
 		case archive.MaskedFields("", doc.Get(key)) == nil:
 		case isList && key != "value":
-			if !files.extractItems(dir, prefix+key+".", list, secret) {
-				return false
-			}
+			files.extractItems(dir, prefix+key+".", list, secret)
 		case secret == "":
 			// There is nothing to hide, and a library application with such a default must still equal the library's.
 			doc.SetValueForKey(key, secret)
@@ -81,24 +57,16 @@ func (files secretFiles) extract(dir, prefix string, doc *ordered.Object, plain 
 
 	// Only the original organization can decrypt a sealed text.
 	doc.RemoveValueForKey("sealed")
-	return true
 }
 
 // extractItems is extract for the items of a list, such as settings or a webhook's headers.
-func (files secretFiles) extractItems(dir, prefix string, list []any, plain any) bool {
+func (files secretFiles) extractItems(dir, prefix string, list []any, plain any) {
 	plainList, _ := plain.([]any)
-	if len(plainList) != len(list) {
-		return false
-	}
-
 	for i, item := range list {
-		doc, ok := item.(*ordered.Object)
-		if !ok || !files.extract(dir, prefix+archive.ItemName(doc, i)+".", doc, plainList[i]) {
-			return false
+		if doc, ok := item.(*ordered.Object); ok && i < len(plainList) {
+			files.extract(dir, prefix+archive.ItemName(doc, i)+".", doc, plainList[i])
 		}
 	}
-
-	return true
 }
 
 // add adds a file with a secret, and returns the tag that reads exactly that value from it.

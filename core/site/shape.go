@@ -179,7 +179,7 @@ var siteShape = sync.OnceValue(func() *yamldoc.Shape {
 	s.Synonyms = map[string]string{"orchestrations": "workflows", "pipelines": "workflows", "jobs": "workflows"}
 	s.Set("site", &yamldoc.Shape{
 		Kind: "string",
-		Doc:  "Name of the site, which owns what it declares. Only that is pruned.",
+		Doc:  "Name of the site, which owns what it declares. It deletes nothing else.",
 	})
 	s.Set("organization", &yamldoc.Shape{Kind: "string", Doc: "Name of the organization."})
 	s.Set("library", &yamldoc.Shape{

@@ -15,8 +15,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 )
 
-// WriteSite writes the tree to dir as a site with the given name. The tree must have been fetched without secrets.
-// Unless FetchSecrets has added them, it omits the secrets that are not sealed, and the hosts with a machine that have
+// WriteSite writes the tree to dir as a site with the given name. The tree must come from DecodeExport. Unless
+// ExtractSecrets was called, it omits the secrets that are not sealed, and the hosts with a machine that have
 // nothing but labels. If dir is not empty, the error has the code Conflict.
 //
 // A site is a directory of YAML files with muster.yaml at the top. A sealed secret is encrypted for the server, so it
@@ -61,7 +61,7 @@ func (t *Tree) writeDocuments(w siteWriter, site string) error {
 	// is for another cluster, which needs every host, because labels select roles.
 	isNotLabels := func(key string) bool { return key != "labels" }
 	for _, o := range t.Objects {
-		if t.secrets == nil && o.Machine != nil && !slices.ContainsFunc(docs[o].Keys(), isNotLabels) {
+		if t.secrets == nil && o.wantsMachine && !slices.ContainsFunc(docs[o].Keys(), isNotLabels) {
 			hosts.RemoveValueForKey(o.owner.name + "/" + o.name)
 		}
 	}
@@ -79,7 +79,7 @@ func (t *Tree) writeDocuments(w siteWriter, site string) error {
 	return writeYAML(SiteFile, top, w.file)
 }
 
-// ExportWarnings names what a site can't express about a fetched tree: an application that a host has only through a
+// ExportWarnings names what a site can't express about an export: an application that a host has only through a
 // role, but with settings or services of its own.
 func (t *Tree) ExportWarnings() (warnings []string) {
 	for _, o := range t.Objects {
@@ -97,7 +97,7 @@ func (t *Tree) DeclaredIDs(site *Tree) (ids []string) {
 	onServer := t.byPath()
 	for _, o := range site.Objects {
 		server := onServer[o.home]
-		if server == nil || o.Type.Embedded {
+		if server == nil {
 			continue
 		}
 
@@ -105,8 +105,9 @@ func (t *Tree) DeclaredIDs(site *Tree) (ids []string) {
 			ids = append(ids, idIn(server.Doc))
 		}
 
+		declared := items(o.Doc, "settings")
 		for key, setting := range items(server.Doc, "settings") {
-			if slices.Contains(itemNames(o.Doc, "settings"), key) {
+			if declared[key] != nil {
 				ids = append(ids, idIn(setting))
 			}
 		}

@@ -93,8 +93,7 @@ func (r *siteReader) addTranslated(top *yamldoc.Node, owner *Object, t model.Typ
 
 	before := r.Count()
 
-	// A site describes these types completely, so a field that it omits is cleared on the server.
-	o.whole = isWorkflow(t) || slices.Contains([]string{"application", "environment", "role"}, t.Name)
+	o.whole = isWhole(t)
 	o.Doc = r.ownFields(t, name, n)
 	o.onlyNamed = r.isOnlyNamed(o, n)
 	o.renamedFrom = n.Get(keyRenamedFrom).Text()
@@ -121,7 +120,7 @@ func (r *siteReader) addTranslated(top *yamldoc.Node, owner *Object, t model.Typ
 	r.declare(o, n, r.Count() > before)
 	r.tree.Objects = append(r.tree.Objects, o)
 	for _, childType := range r.layout.Children(t) {
-		// Marking the collection as complete allows pruning what the site no longer lists.
+		// Marking the collection as complete lets --only name it, even if it is empty.
 		r.tree.complete[collection(o, childType)] = true
 		children := r.members(childType, n.Get(childType.Path))
 		for _, key := range children.Keys {

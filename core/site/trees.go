@@ -1,7 +1,6 @@
 package site
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -62,47 +61,6 @@ func (r *reader) trees(o *Object, dir string) error {
 		}
 
 		o.trees[names[i]] = tree
-	}
-
-	return nil
-}
-
-// trees downloads the trees of an application.
-func (f *fetcher) trees(ctx context.Context, o *Object) error {
-	for _, name := range o.treeNames() {
-		var packed []byte
-		_, err := f.call(ctx, o.op("trees.content.show", f.org, "tree", name), &packed)
-		if err != nil {
-			return fmt.Errorf("read tree %s of %s: %w", name, o.Title(), err)
-		}
-
-		o.trees[name], err = filetree.Unpack(packed)
-		if err != nil {
-			return fmt.Errorf("read tree %s of %s: %w", name, o.Title(), err)
-		}
-	}
-
-	return nil
-}
-
-// uploadTrees uploads the trees of a new application, or those that differ.
-func (a *applier) uploadTrees() error {
-	o := a.d.local
-	for _, name := range slices.Sorted(maps.Keys(o.trees)) {
-		if a.d.Action == Update && !slices.ContainsFunc(a.d.Fields, func(f Field) bool {
-			return f.list == treePart && f.item == name
-		}) {
-			continue
-		}
-
-		packed, err := o.trees[name].Pack()
-		if err != nil {
-			return fmt.Errorf("tree %s: %w", name, err)
-		}
-
-		if err := a.record(o.op("trees.content.set", a.org, "tree", name), packed); err != nil {
-			return fmt.Errorf("tree %s: %w", name, err)
-		}
 	}
 
 	return nil

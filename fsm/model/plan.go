@@ -38,6 +38,12 @@ type Plan struct {
 	// NewSecrets lists the secrets that the hosts in Hosts would receive and don't have today, apart from their own.
 	// For a site, a promotion or a stored request, it also covers the hosts that are left out.
 	NewSecrets []PlanSecret `json:"newSecrets,omitempty"`
+	// Uninstalls has the hosts that would lose an application, by its name. It covers the same hosts as NewSecrets.
+	Uninstalls map[string][]string `json:"uninstalls,omitempty"`
+	// Site has the differences, for a request that applies a site.
+	Site *SiteComparison `json:"site,omitempty"`
+	// LeftAlone lists the hosts that would deliberately keep something other than the site declares, with the reasons.
+	LeftAlone []PlanGroup `json:"leftAlone,omitempty"`
 	// SiteWarnings names the changed objects and settings that a site owns. The site's next apply undoes the change.
 	SiteWarnings []string `json:"siteWarnings,omitempty"`
 	// Adoption is the proposal, for a request to adopt drift.

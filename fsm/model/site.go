@@ -5,14 +5,22 @@ import (
 	"slices"
 )
 
-// NoSiteApply is the SiteWrites.Base of a site's first apply.
+// NoSiteApply is the SiteRequest.Base of a site's first apply.
 const NoSiteApply = "none"
 
-// SiteWrites is a batch of requests that applies a site directory. The requests run in one transaction, which causes
-// one rollout and one change per host.
-type SiteWrites struct {
-	Site   string      `json:"site"`   // name of the site, which owns what the writes create
-	Writes []SiteWrite `json:"writes"` // the requests, in the order in which they run
+// SiteRequest is a site as its directory declares it. The server compares it with the organization, and writes the
+// differences in one transaction, which causes one rollout and one change per host.
+type SiteRequest struct {
+	Site string `json:"site"` // name of the site, which owns what it declares
+	// Objects has everything that the site declares, starting with the organization, in the order of creation.
+	Objects []SiteObject `json:"objects"`
+	// Contents has the files whose digests a comparison has listed as missing.
+	Contents [][]byte `json:"contents,omitempty"`
+	// Only limits the request to the objects at or below these paths, such as "applications/web".
+	Only []string `json:"only,omitempty"`
+	// Destroy names the hosts whose machines may be destroyed if the site no longer declares them, as HOST or
+	// ENVIRONMENT/HOST.
+	Destroy []string `json:"destroy,omitempty"`
 
 	// ID identifies this apply in the site's record. The server chooses an ID if it is missing.
 	ID string `json:"id,omitempty"`
@@ -21,18 +29,111 @@ type SiteWrites struct {
 	Base string `json:"base,omitempty"`
 	SiteSource
 
-	Claims   []SiteClaim `json:"claims,omitempty"`   // existing objects and settings that the site declares
-	TakeOver bool        `json:"takeOver,omitempty"` // allows claims on what another site owns
-	Forget   []string    `json:"forget,omitempty"`   // IDs of objects and settings that the site no longer owns
-	// Generated has the paths of the settings that the site declares with generate, such as "roles/db/settings/password".
-	// An apply keeps their values, so changing them causes no warning.
-	Generated []string `json:"generated,omitempty"`
-	// Override lists the canceled or reverted revisions whose changes the writes may restore.
+	// Exported has the IDs of the objects and settings that an export has written into the directory. They count as the
+	// site's, unless another site owns them.
+	Exported []string `json:"exported,omitempty"`
+	TakeOver bool     `json:"takeOver,omitempty"` // the site may declare what another site owns
+	// Override lists the canceled or reverted revisions whose changes the site may restore.
 	Override []int `json:"override,omitempty"`
 
-	// Hotfix is the name of an environment with promoteFrom. If it is set, the writes start from that environment's
-	// version of the desired state, and change only that version. The site's record stays the same.
-	Hotfix string `json:"hotfix,omitempty"`
+	// Hotfix is the name of an environment with promoteFrom. If it is set, only the edits from Before to Objects are
+	// applied, and only to that environment's version of the desired state. The site's record stays the same.
+	Hotfix string       `json:"hotfix,omitempty"`
+	Before []SiteObject `json:"before,omitempty"` // the objects of the commit from which the hotfix starts
+}
+
+// SiteObject is one object of a site.
+type SiteObject struct {
+	Type string `json:"type"` // such as "role", or "context" for an application on a host
+	// Name starts with the names of the object's owners, as in "ENVIRONMENT/HOST". It is empty for the organization.
+	Name     string          `json:"name,omitempty"`
+	Document json.RawMessage `json:"document,omitempty"` // the fields and settings, as the routes for the type take them
+	// Files has the SHA-256 digest of each content in hexadecimal, by "files/NAME", or "thumb" for the picture.
+	Files map[string]string      `json:"files,omitempty"`
+	Trees map[string][]TreeEntry `json:"trees,omitempty"` // the entries of an application's trees, by name
+
+	Machine     bool   `json:"machine,omitempty"`     // the host has a machine
+	Defaults    bool   `json:"defaults,omitempty"`    // a new platform gets its driver's parameters and templates
+	OnlyNamed   bool   `json:"onlyNamed,omitempty"`   // if another site owns the object, its fields stay as they are
+	RenamedFrom string `json:"renamedFrom,omitempty"` // the earlier name of an application, environment or role
+	Source      string `json:"source,omitempty"`      // file and line, for error messages
+
+	// Unmasked is the document with its secrets. Only an export with secrets has it.
+	Unmasked json.RawMessage `json:"unmasked,omitempty" readonly:"true"`
+}
+
+// SiteExport is an organization in the form of a site.
+type SiteExport struct {
+	Objects  []SiteObject `json:"objects"`            // in the order of creation, with masks in place of secrets
+	Contents [][]byte     `json:"contents,omitempty"` // the files of the objects
+	Applies  []string     `json:"applies,omitempty"`  // IDs of the last applies of all sites
+}
+
+// SiteComparison says how a site differs from its organization. It contains no secrets.
+type SiteComparison struct {
+	// Missing has the digests of the contents that the request must include. If there are any, nothing was compared.
+	Missing     []string         `json:"missing,omitempty"`
+	Differences []SiteDifference `json:"differences,omitempty"` // creations and updates, and then deletions
+	// DeletedSecrets has the paths of the secret settings that would be deleted. Only a plan has them.
+	DeletedSecrets []string `json:"deletedSecrets,omitempty"`
+	// HasWrites is whether applying the site would change objects, or the record of its commit and of what it owns.
+	HasWrites bool     `json:"hasWrites,omitempty"`
+	Refusal   string   `json:"refusal,omitempty"`  // why the site cannot be applied
+	Warnings  []string `json:"warnings,omitempty"` // about what stays although the site doesn't declare it
+
+	// Overridden lists the hosts on which a setting that no site owns takes precedence over the site's value.
+	Overridden []PlanGroup `json:"overridden,omitempty"`
+	// HasAddedSettings is whether someone has added settings other than secrets to the site's objects.
+	HasAddedSettings bool `json:"hasAddedSettings,omitempty"`
+	// Lacking names what the site declares and a hotfix does not deliver, although its environment lacks it.
+	Lacking []string `json:"lacking,omitempty"`
+
+	Machines []SiteMachine `json:"machines,omitempty"` // the machines that platforms have to create or destroy
+	// Undestroyed names the hosts whose machines the site no longer declares, and the request doesn't allow to destroy.
+	Undestroyed []string `json:"undestroyed,omitempty"`
+	// HasPostponed is whether some deletions need another apply, after the machines have been destroyed.
+	HasPostponed bool `json:"hasPostponed,omitempty"`
+}
+
+// LeftAlone returns the comparison's entries for Plan.LeftAlone.
+func (c *SiteComparison) LeftAlone() []PlanGroup {
+	groups := slices.Clone(c.Overridden)
+	for _, host := range c.Undestroyed {
+		reason := "its machine is no longer in the site: to destroy it, pass --destroy " + ShellWord(host)
+		groups = append(groups, PlanGroup{Hosts: []string{host}, Reason: reason})
+	}
+
+	return groups
+}
+
+// SiteDifference is an object that differs between a site and the server.
+type SiteDifference struct {
+	Action string      `json:"action" enum:"create,update,delete"` // what applying the site does
+	Kind   string      `json:"kind"`                               // type of the object
+	Path   string      `json:"path"`                               // such as "roles/db"
+	Title  string      `json:"title"`                              // such as "role db"
+	Fields []SiteField `json:"fields,omitempty"`                   // what an update changes
+	// Undoes describes the edits since the site's last apply that this would undo, with their authors and times.
+	Undoes []string `json:"undoes,omitempty"`
+	// AwaitsPlatform is whether applying the difference only starts something that a platform has to finish.
+	AwaitsPlatform bool `json:"awaitsPlatform,omitempty"`
+}
+
+// SiteField is one difference in an object.
+type SiteField struct {
+	Name   string          `json:"field"`            // "description", "settings/port", "files/nginx.conf content"
+	Server json.RawMessage `json:"server,omitempty"` // the server's value
+	Folder json.RawMessage `json:"folder,omitempty"` // the site's value
+	// Diff is a unified diff from the server's value to the site's value. It replaces both for multiline strings.
+	Diff string `json:"diff,omitempty"`
+}
+
+// SiteMachine is a machine that a platform is creating or destroying for a site.
+type SiteMachine struct {
+	Environment string `json:"environment"`
+	Host        string `json:"host"`
+	IsDestroyed bool   `json:"destroyed,omitempty"` // otherwise it is created
+	MachineID   string `json:"machineId,omitempty"` // ID of the machine that is destroyed
 }
 
 // SiteSource describes the version of a site directory that is applied.
@@ -41,17 +142,6 @@ type SiteSource struct {
 	Dirty   bool   `json:"dirty,omitempty"`   // the directory had uncommitted changes
 	Author  string `json:"author,omitempty"`  // author of the commit, as the client reports it
 	Message string `json:"message,omitempty"` // reason for the change
-}
-
-// MachineClaim is the SiteClaim.Type for a host's machine. The claim has the ID of the host, and the site then owns the
-// ID of the machine.
-const MachineClaim = "instance"
-
-// SiteClaim names an existing object or setting that a site declares, and therefore owns.
-type SiteClaim struct {
-	Type    string `json:"type"`              // type of the object, such as "role"
-	ID      string `json:"id"`                // ID of the object
-	Setting string `json:"setting,omitempty"` // if set, the claim is only for the object's setting with this key
 }
 
 // SiteApply is the record of one apply of a site.
@@ -74,19 +164,7 @@ type SiteMarked interface{ SetSite(name string) }
 // SetSite sets the name of the owning site. It is "" for an object that no site owns.
 func (m *SiteMark) SetSite(name string) { m.Site = name }
 
-// SiteWrite is a request that creates, updates or deletes an object of the organization, a setting, a parameter or a
-// file. It can also provision a host, or destroy a machine that the site owns.
-type SiteWrite struct {
-	Title  string `json:"title,omitempty"` // begins its errors
-	Method string `json:"method"`          // POST, PUT or DELETE
-	// Path is the percent-encoded path relative to the API root. Its query may contain parts, no_delete and default.
-	Path    string          `json:"path"`
-	IfMatch string          `json:"ifMatch,omitempty"` // ETag that the path must have before the first write
-	Body    json.RawMessage `json:"body,omitempty"`    // the document
-	Content []byte          `json:"content,omitempty"` // the file of an upload
-}
-
-// Site is the server's record of a site directory. The site may only prune what it owns.
+// Site is the server's record of a site directory. The site only deletes what it owns.
 type Site struct {
 	Name      string    `json:"name"`
 	Objects   []string  `json:"objects"`            // IDs of the objects and settings that it owns, sorted
@@ -103,7 +181,12 @@ func (s *Site) Owns(id string) bool {
 type SiteRow struct {
 	OrgID string `json:"orgId"`
 	Site
-	Generated []string `json:"generated,omitempty"` // SiteWrites.Generated of the last apply
+	// Generated has the paths of the settings that the site declares with generate, such as "roles/db/settings/password".
+	// An apply keeps their values, so changing them causes no warning.
+	Generated []string `json:"generated,omitempty"`
+	// Fields has the fields that the site declares, by the IDs of the objects that it describes only in part. Every
+	// declared host has an entry, so that a comparison finds the site's hosts without reading the others.
+	Fields map[string][]string `json:"fields,omitempty"`
 }
 
 // Table names the table of sites.

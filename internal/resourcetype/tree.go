@@ -13,7 +13,7 @@ type TreeEntry struct {
 	Mode   fs.FileMode `json:"mode"`             // permissions
 	Digest string      `json:"digest,omitempty"` // digest of a file's content
 	Link   string      `json:"link,omitempty"`   // target of a symbolic link, which stays inside the tree
-	Vault  VaultKind   `json:"vault,omitempty"`
+	Vault  VaultKind   `json:"vault,omitempty"`  // set for the files of Ansible Vault
 }
 
 // VaultKind marks the files of Ansible Vault. A host that runs a playbook never receives them.

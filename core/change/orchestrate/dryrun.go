@@ -34,6 +34,7 @@ const (
 // DryRun writes to tx, and stops when ctx ends.
 func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool, see resolve.See) (model.Plan, error) {
 	out := model.Plan{DryRun: true, Objects: []model.PlanObjects{}, Hosts: []model.PlanHost{}}
+	out.Uninstalls = map[string][]string{}
 	if err := delivery.Deliver(tx); err != nil {
 		return out, err
 	}
@@ -97,6 +98,7 @@ func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool
 		return out, nil
 	}
 
+	refuseConflicts(&out)
 	return out, checkUnshownHosts(ctx, tx, &out, places[len(shown):], see)
 }
 
@@ -154,11 +156,17 @@ func checkHosts(ctx context.Context, tx *state.Tx, out *model.Plan, places []hos
 			return err
 		}
 
-		addNewSecrets(out, p.env+"/"+p.host.Name, &plan.HostPlan{
+		hostPlan := &plan.HostPlan{
 			Before:     revision.ViewOf(tx.Before(), p.host.ID),
 			After:      revision.ViewOf(tx, p.host.ID),
 			NewMachine: machines[p.host.ID] != nil,
-		})
+		}
+
+		addNewSecrets(out, p.env+"/"+p.host.Name, hostPlan)
+		if !staysObserved(tx, p.host) {
+			addUninstalls(out, p, lostApplications(hostPlan.Before, hostPlan.After))
+		}
+
 		if failure := knownFailure(tx, p.host.ID, see); failure != "" {
 			out.Refused = append(out.Refused, model.PlanGroup{Reason: failure, Hosts: []string{p.env + "/" + p.host.Name}})
 		}
@@ -186,12 +194,16 @@ func distinctHostsFirst(r state.Reader, places []hostPlace) []hostPlace {
 	return append(first, rest...)
 }
 
-// knownFailure describes the first step that a transaction has queued for a host and that is known to fail, or returns
-// "".
+// knownFailure describes the first step that a transaction has queued for a host and that is known to fail or to undo
+// another application, or returns "".
 func knownFailure(tx *state.Tx, hostID string, see resolve.See) string {
 	for _, c := range delivery.PlannedChanges(tx) {
 		if c.HostID != hostID {
 			continue
+		}
+
+		if i := slices.IndexFunc(c.Warnings, plan.IsConflict); i >= 0 {
+			return c.Warnings[i]
 		}
 
 		for _, t := range lookup.WithTasks(tx, c).Tasks {
@@ -270,6 +282,7 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 
 		describeChanges(tx, &doc, &hostPlan, changes)
 		addNewSecrets(out, place.env+"/"+place.host.Name, &hostPlan)
+		addUninstalls(out, place, doc.Uninstalls)
 		out.Hosts = append(out.Hosts, doc)
 	}
 
@@ -436,5 +449,23 @@ func addNewSecrets(out *model.Plan, name string, host *plan.HostPlan) {
 		}
 
 		out.NewSecrets[i].Hosts = append(out.NewSecrets[i].Hosts, name)
+	}
+}
+
+// addUninstalls adds the applications that a host would lose to a plan.
+func addUninstalls(out *model.Plan, place hostPlace, applications []string) {
+	for _, name := range applications {
+		out.Uninstalls[name] = append(out.Uninstalls[name], place.env+"/"+place.host.Name)
+	}
+}
+
+// refuseConflicts adds the hosts of a plan on which two applications would undo each other to out.Refused.
+func refuseConflicts(out *model.Plan) {
+	for _, group := range GroupHosts(out.Hosts) {
+		for _, change := range group.Changes {
+			if i := slices.IndexFunc(change.Warnings, plan.IsConflict); i >= 0 {
+				out.Refused = append(out.Refused, model.PlanGroup{Reason: change.Warnings[i], Hosts: group.Hosts})
+			}
+		}
 	}
 }

@@ -5,60 +5,22 @@ import (
 	"fmt"
 	"path"
 	"slices"
-	"strings"
 
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxNamed is how many objects an error or a list of warnings names.
+// maxNamed is how many objects a list of warnings names.
 const maxNamed = 5
 
-// ResolveClaims returns the IDs of the objects and settings in claims, skipping those that don't exist. Unless
-// doc.TakeOver is set, it returns a Conflict error if another site owns any of them. Call it before the site's writes.
-func ResolveClaims(tx *state.Tx, orgID string, doc model.SiteWrites, claims []model.SiteClaim) ([]string, error) {
-	var ids, conflicts []string
-	all := state.List[model.SiteRow](tx, model.ObjectsOf(orgID))
-	for _, claim := range claims {
-		id, row, ok := claimedRow(tx.Untracked(), orgID, claim)
-		if !ok {
-			continue
-		}
-
-		ids = append(ids, id)
-		i := slices.IndexFunc(all, func(site *model.SiteRow) bool { return site.Owns(id) })
-		if i >= 0 && all[i].Name != doc.Site && !doc.TakeOver {
-			conflicts = append(conflicts, fmt.Sprintf("site %s owns %s", all[i].Name, title(tx.Untracked(), row)))
-		}
-	}
-
-	if len(conflicts) > maxNamed {
-		conflicts = append(conflicts[:maxNamed], fmt.Sprintf("and %d more", len(conflicts)-maxNamed))
-	}
-
-	if len(conflicts) > 0 {
-		return nil, model.Errorf(model.Conflict,
-			"%s; nothing was done: remove these from site %s, or pass --take-over to make it their owner",
-			strings.Join(conflicts, ", "), doc.Site)
-	}
-
-	return ids, nil
-}
-
-// CheckDestructions returns a Conflict error if a site's writes destroy a machine that the site neither owns nor has
-// just claimed, or that no driver can destroy. Call it after the writes, and before Record.
-func CheckDestructions(tx *state.Tx, orgID, site string, claimed []string) error {
+// CheckDestructions returns a Conflict error if a site's writes destroy a machine that no driver can destroy.
+func CheckDestructions(tx *state.Tx) error {
 	for _, machine := range destroyedMachines(tx) {
-		host, _ := state.Get[model.HostRow](tx.Before(), machine.HostID)
-		name := lookup.HostPath(tx.Before(), host)
-		switch {
-		case lookup.SiteOf(tx.Before(), orgID, machine.ID) != site && !slices.Contains(claimed, machine.ID):
-			return model.Errorf(model.Conflict, "site %s does not own the machine of %s; nothing was done: "+
-				"see muster plan, and apply again", site, name)
-		case machine.PlatformID == "":
+		if machine.PlatformID == "" {
+			host, _ := state.Get[model.HostRow](tx.Before(), machine.HostID)
 			return model.Errorf(model.Conflict, "Muster didn't create the machine of %s, so it can't destroy it; "+
-				"nothing was done: run muster host retire %[1]s first", name)
+				"nothing was done: run muster host retire %[1]s first", lookup.HostPath(tx.Before(), host))
 		}
 	}
 
@@ -82,57 +44,6 @@ func destroyedMachines(tx *state.Tx) (destroyed []*model.MachineRow) {
 	}
 
 	return destroyed
-}
-
-// NewClaim returns the place of what a claim names. isNew is false if that doesn't exist, or if the site owns it
-// already.
-func NewClaim(r state.Reader, orgID, site string, claim model.SiteClaim) (place lookup.Place, isNew bool) {
-	id, row, ok := claimedRow(r, orgID, claim)
-	if !ok || lookup.SiteOf(r, orgID, id) == site {
-		return place, false
-	}
-
-	place, _ = lookup.PlaceOf(row, r)
-	return place, true
-}
-
-// claimedRow returns the ID and the row of what a claim names. ok is false if the organization has no such row.
-func claimedRow(r state.Reader, orgID string, claim model.SiteClaim) (id string, row state.Row, ok bool) {
-	if claim.Setting != "" {
-		setting, ok := state.Get[model.SettingRow](r, model.SettingKey(claim.ID, claim.Setting))
-		if !ok || setting.Owner.OrgID != orgID {
-			return "", nil, false
-		}
-
-		return setting.ID, setting, true
-	}
-
-	if claim.Type == model.MachineClaim {
-		machine, ok := state.Get[model.MachineRow](r, claim.ID)
-		if !ok || machine.OrgID != orgID {
-			return "", nil, false
-		}
-
-		return machine.ID, machine, true
-	}
-
-	tables := []string{claim.Type}
-	if claim.Type == model.WorkflowType().Name {
-		tables = []string{"orchestration", "pipeline", "job"}
-	}
-
-	for _, table := range tables {
-		if row, ok = state.GetRow(r, table, claim.ID); ok {
-			break
-		}
-	}
-
-	if !ok {
-		return "", nil, false
-	}
-
-	place, _ := lookup.PlaceOf(row, r)
-	return claim.ID, row, claim.ID == orgID || place.OrgID == orgID
 }
 
 // title names an object or setting by its path below the organization, such as "roles/web/settings/port".

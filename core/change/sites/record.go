@@ -1,5 +1,5 @@
 // Package sites records what each site owns and which version of it was applied last. A site is a directory of YAML
-// files that a client turns into ordinary API requests, so this package changes no desired state.
+// files, which core/site compares and applies. This package changes no desired state.
 package sites
 
 import (
@@ -18,8 +18,6 @@ const (
 	maxSites   = 100  // of an organization
 	maxAuthor  = 200  // bytes
 	maxMessage = 1000 // bytes
-
-	maxGenerated = 256 << 10 // bytes in all the paths of generated settings
 )
 
 // CheckRequest validates the description of an apply, and compares its base with the site's last apply. It returns an
@@ -27,7 +25,7 @@ const (
 //
 // Record writes the row that CheckRequest reads. The slower of two concurrent transactions therefore runs again
 // and fails here.
-func CheckRequest(tx *state.Tx, orgID string, doc model.SiteWrites) error {
+func CheckRequest(tx *state.Tx, orgID string, doc model.SiteRequest) error {
 	if err := validate(doc); err != nil {
 		return err
 	}
@@ -42,7 +40,7 @@ func CheckRequest(tx *state.Tx, orgID string, doc model.SiteWrites) error {
 		cmp.Or(last.Actor, "someone"), doc.Site)
 }
 
-func validate(doc model.SiteWrites) error {
+func validate(doc model.SiteRequest) error {
 	if err := model.CheckName("site", doc.Site); err != nil {
 		return err
 	}
@@ -57,8 +55,6 @@ func validate(doc model.SiteWrites) error {
 		return model.Errorf(model.Invalid, "author: specify at most %d bytes", maxAuthor)
 	case len(doc.Message) > maxMessage:
 		return model.Errorf(model.Invalid, "message: specify at most %d bytes", maxMessage)
-	case len(model.ToJSON(doc.Generated)) > maxGenerated:
-		return model.Errorf(model.Invalid, "generated: specify at most %d bytes of paths", maxGenerated)
 	}
 
 	return nil
@@ -81,9 +77,19 @@ func Get(tx *state.Tx, orgID, name string) model.Site {
 	return site
 }
 
-// Record stores an apply as the site's last one, and makes the site the only owner of the objects and settings with the
-// given IDs. It returns a Conflict error if the organization has too many sites.
-func Record(tx *state.Tx, orgID string, doc model.SiteWrites, owned []string) (model.Site, error) {
+// Ownership is what an apply changes in a site's record.
+type Ownership struct {
+	Gained []string // IDs of the objects and settings whose only owner the site becomes
+	Lost   []string // IDs that the site no longer owns
+
+	// These replace the fields of model.SiteRow.
+	Generated []string
+	Fields    map[string][]string
+}
+
+// Record stores an apply as the site's last one, together with what the site now owns. It returns a Conflict error if
+// the organization has too many sites.
+func Record(tx *state.Tx, orgID string, doc model.SiteRequest, owned Ownership) (model.Site, error) {
 	row := load(tx, orgID, doc.Site)
 	if _, exists := state.Get[model.SiteRow](tx, row.Key()); !exists {
 		if err := makeRoom(tx, orgID); err != nil {
@@ -91,14 +97,15 @@ func Record(tx *state.Tx, orgID string, doc model.SiteWrites, owned []string) (m
 		}
 	}
 
-	if err := takeFromOthers(tx, row, owned); err != nil {
+	if err := takeFromOthers(tx, row, owned.Gained); err != nil {
 		return model.Site{}, err
 	}
 
-	row.Objects = without(slices.Concat(row.Objects, owned), doc.Forget)
+	row.Objects = without(slices.Concat(row.Objects, owned.Gained), owned.Lost)
 	slices.Sort(row.Objects)
 	row.Objects = slices.Compact(row.Objects)
-	row.Generated = doc.Generated
+	row.Generated = owned.Generated
+	row.Fields = owned.Fields
 	row.LastApply = model.SiteApply{
 		ID:         cmp.Or(doc.ID, strings.ToLower(rand.Text())),
 		Time:       model.FormatTime(tx.Now()),
@@ -120,7 +127,7 @@ func makeRoom(tx *state.Tx, orgID string) error {
 	i := slices.IndexFunc(all, func(site *model.SiteRow) bool { return len(site.Objects) == 0 })
 	if i < 0 {
 		return model.Errorf(model.Conflict,
-			"this organization has %d sites, which is the maximum: prune all objects of one", maxSites)
+			"this organization has %d sites, which is the maximum: remove all objects of one", maxSites)
 	}
 
 	state.Delete[model.SiteRow](tx, all[i].Key())

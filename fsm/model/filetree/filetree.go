@@ -5,6 +5,7 @@
 package filetree
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
 	"io"
@@ -33,6 +34,28 @@ const gitDir = ".git"
 type Tree struct {
 	Entries  []model.TreeEntry // sorted by path, so each directory comes before what it contains
 	Contents map[string][]byte // by digest
+}
+
+// FromEntries returns the tree with the given entries, after the same checks as for an archive. contents must have the
+// content of each file by its digest.
+func FromEntries(entries []model.TreeEntry, contents map[string][]byte) (*Tree, error) {
+	b := newBuilder()
+	for _, e := range entries {
+		mode := e.Mode.Perm()
+		open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(contents[e.Digest])), nil }
+		if e.IsDir() {
+			mode |= fs.ModeDir
+		} else if e.Link != "" {
+			mode |= fs.ModeSymlink
+			open = linkTarget(e.Link, nil)
+		}
+
+		if err := b.add(e.Path, mode, open); err != nil {
+			return nil, err
+		}
+	}
+
+	return b.tree(), nil
 }
 
 // builder checks and collects entries.

@@ -4,48 +4,27 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
 // provisionTimeout is the default of --timeout for commands that wait for new machines.
 const provisionTimeout = 2 * time.Hour
 
-// destructionText names every machine that applying a site destroys, or returns "" if there are none.
-func destructionText(machines []site.MachineWait) string {
-	var names []string
-	for _, m := range machines {
-		if m.IsDestroyed {
-			names = append(names, m.Environment+"/"+m.Host)
-		}
-	}
-
-	switch len(names) {
-	case 0:
-		return ""
-	case 1:
-		return "This destroys the machine of " + names[0] + "."
-	}
-
-	return "This destroys the machines of " + strings.Join(names, ", ") + "."
-}
-
 // awaitsMachines reports whether the command applies a site with machines that are being created or destroyed.
 func (s *session) awaitsMachines() bool { return s.expected != nil && len(s.expected.machines) > 0 }
 
-// prunePostponed applies the site in dir once more after its machines have been destroyed, to delete what those
+// deletePostponed applies the site in dir once more after its machines have been destroyed, to delete what those
 // machines needed. A plan's ID covers only one request, so with --plan that is left to the next apply.
-func prunePostponed(s *session, dir string) error {
+func deletePostponed(s *session, dir string) error {
 	isOneRequest := s.out.IsDocument() || s.peek("dry-run") == "true" || s.peek("plan") != ""
-	if !s.on("prune") || !s.isWaiting || isOneRequest {
+	if !s.isWaiting || isOneRequest {
 		return nil
 	}
 
 	// The second comparison finds the new machines again.
-	isNew := func(m site.MachineWait) bool { return !m.IsDestroyed }
+	isNew := func(m model.SiteMachine) bool { return !m.IsDestroyed }
 	s.expected.machines = slices.DeleteFunc(s.expected.machines, isNew)
 	r := s.newReport()
 	err := s.waitShownBy("muster machine list --operations", func(ctx context.Context) error {
@@ -56,9 +35,14 @@ func prunePostponed(s *session, dir string) error {
 		return err
 	}
 
+	c, err := newComparison(s, dir)
+	if err != nil {
+		return err
+	}
+
 	s.review.isDone = false
-	_, err = applyDifferences(s, dir)
-	return err
+	c.request.Destroy = nil
+	return applySite(s, c)
 }
 
 // waitForMachines waits until the expected site's machines are ready or destroyed, and prints a line for each. The

@@ -225,6 +225,7 @@ func (c command) execute(s *session) error {
 
 	if isSuccess(err) {
 		s.noteUnusedFlags()
+		err = cmp.Or(s.unfinished, err)
 	}
 
 	// Each of these handles one kind of error and passes the others on: an unknown host gets a suggestion, and a plan or a

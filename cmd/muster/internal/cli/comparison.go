@@ -3,23 +3,32 @@ package cli
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
+	"github.com/go-json-experiment/json/jsontext"
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// onlyFlag adds the flag that limits a command to a part of a directory.
-func onlyFlag(f *pflag.FlagSet) {
+// siteFlags adds the flags that decide what a site's plan contains.
+func siteFlags(f *pflag.FlagSet) {
 	f.StringSlice("only", nil,
 		"include only the objects at or below this `PATH`, such as applications/web; may be repeated")
+	f.StringSlice("destroy", nil,
+		"allow destroying the machine of this `HOST`, which the site no longer declares; may be repeated")
+	f.Bool("take-over", false, "take ownership of objects and settings that another site owns")
+	f.IntSlice("override", nil, "allow the site to bring back this canceled or reverted `REVISION`; may be repeated")
 }
 
 // siteDirectory returns the directory of the site in the argument, or else the current directory.
@@ -70,77 +79,131 @@ func (s *session) readDirectory(dir string) (*site.Tree, error) {
 		return nil, err
 	}
 
-	return tree.Only(s.list("only")...), nil
+	tree = tree.Only(s.list("only")...)
+	s.noteWarnings(tree.IgnoredFiles())
+	return tree, nil
 }
 
-// comparison is a directory compared with the server.
+// comparison is a site with the server's plan for applying it.
 type comparison struct {
-	local   *site.Tree
-	server  *site.Tree // nil if the organization does not exist
-	all     []site.Difference
-	missing []string // secrets whose values neither has
+	local    *site.Tree
+	checkout *site.Checkout
+	last     model.SiteApply // the site's last apply; zero if there is none
+	request  model.SiteRequest
+	contents site.Contents
 
-	site            *siteComparison
+	// plan always has the site's differences. It has the hosts only if plan.DryRun is set.
+	plan            *model.Plan
+	refusal         error // why the site cannot be applied, or nil
 	newOrganization bool
 }
 
-// compare reads dir, and compares it with the server.
-func (s *session) compare(dir string) (c comparison, err error) {
+// newComparison reads the site in dir, and prepares the request that applies it.
+func newComparison(s *session, dir string) (c *comparison, err error) {
+	c = &comparison{contents: site.Contents{}}
 	if c.local, err = s.readDirectory(dir); err != nil {
-		return c, err
-	}
-
-	return s.compareWithServer(c.local)
-}
-
-// compareWithServer fetches an organization from the server and computes how the local configuration differs from it.
-// It fetches secret values only if the comparison needs them. A missing organization is not an error, and sets
-// newOrganization.
-func (s *session) compareWithServer(local *site.Tree) (c comparison, err error) {
-	c.local = local
-
-	// Read the records before the objects. An apply in between then makes the server refuse this one.
-	records, err := s.siteRecords(local.Organization)
-	if err != nil {
-		return c, err
-	}
-
-	server, err := s.fetchComparable(local, false)
-	if err == nil && site.NeedsSecrets(c.local, server) {
-		server, err = s.fetchComparable(local, true)
-	}
-
-	switch {
-	case model.CodeOf(err) == model.NotFound:
-		server = nil
-	case err != nil:
-		return c, err
-	default:
-		server = server.Only(s.list("only")...)
-	}
-
-	s.noteWarnings(local.IgnoredFiles())
-	c.missing = site.MissingSecrets(c.local, server)
-	c.server = server
-	c.newOrganization = server == nil
-
-	if c.site, err = s.compareSite(local, server, records); err != nil {
-		return c, err
-	}
-
-	c.all = c.site.Differences
-	return c, nil
-}
-
-// fetchComparable fetches the organization of a local tree. Objects that a site renames already have their new paths.
-func (s *session) fetchComparable(local *site.Tree, secrets bool) (*site.Tree, error) {
-	how := site.FetchOptions{Secrets: secrets, SealedDigests: true}
-	server, err := s.fetchTree(local.Organization, how)
-	if err != nil {
 		return nil, err
 	}
 
-	return server.WithRenames(local), nil
+	if c.checkout, err = site.OpenCheckout(s.ctx, dir); err != nil {
+		return nil, err
+	}
+
+	records, err := s.cl.ListSites(s.ctx, c.local.Organization)
+	c.newOrganization = model.CodeOf(err) == model.NotFound
+	if err != nil && !c.newOrganization {
+		return nil, err
+	}
+
+	c.request = model.SiteRequest{
+		Site:       c.local.Site,
+		Objects:    c.local.Encode(c.contents),
+		Only:       s.list("only"),
+		Destroy:    s.list("destroy"),
+		Base:       model.NoSiteApply,
+		SiteSource: c.checkout.Source,
+		Exported:   c.checkout.Exported(),
+		TakeOver:   s.on("take-over"),
+	}
+
+	c.request.Message = cmp.Or(s.text("message"), c.request.Message)
+	c.request.Override, _ = s.cmd.Flags().GetIntSlice("override") // the flag exists
+	if i := slices.IndexFunc(records, func(record model.Site) bool { return record.Name == c.local.Site }); i >= 0 {
+		c.last = records[i].LastApply
+		c.request.Base = c.last.ID
+		c.request.Exported = nil // the first apply has claimed them
+	}
+
+	return c, nil
+}
+
+// requestPlan sets c.plan and c.refusal. It returns an error if the site could not even be compared.
+func (c *comparison) requestPlan(s *session) error {
+	if c.newOrganization {
+		c.plan = &model.Plan{Site: new(site.CompareWithNothing(c.local))}
+	} else if err := c.tryOnServer(s); err != nil {
+		return withOnlyHint(err)
+	}
+
+	s.noteWarnings(c.plan.Site.Warnings)
+	if reason := c.plan.Site.Refusal; reason != "" {
+		c.refusal = model.Errorf(model.Conflict, "%s", reason)
+	}
+
+	// A directory that equals the server undoes nothing, whatever its history is. That is the case after a rebase.
+	equalsServer := len(c.plan.Site.Differences)+len(c.request.Only) == 0
+	if s.text("base") != c.last.ID && !equalsServer && c.request.Hotfix == "" {
+		c.refusal = cmp.Or(c.checkout.CheckIncludes(s.ctx, c.local.Site, c.last), c.refusal)
+	}
+
+	return nil
+}
+
+// tryOnServer adds the contents that the server lacks to the request, and sends it as a dry run.
+func (c *comparison) tryOnServer(s *session) error {
+	org := c.local.Organization
+	compared, err := s.cl.Direct().CompareSite(s.ctx, org, c.request, client.Strict())
+	if err != nil {
+		return err
+	}
+
+	for _, digest := range compared.Missing {
+		c.request.Contents = append(c.request.Contents, append([]byte{}, c.contents[digest]...))
+	}
+
+	_, err = s.cl.DryRun().ApplySite(s.ctx, org, c.request, client.Strict())
+	if tried, ok := errors.AsType[*client.PlanError](err); ok && tried.Plan.Site != nil {
+		c.plan = &tried.Plan
+		return nil
+	}
+
+	if err == nil {
+		return errors.New("the server did not return a plan: check that --server is a Muster server")
+	}
+
+	refusals := []model.Code{model.Invalid, model.Conflict, model.Forbidden, model.NotFound, model.TooLarge}
+	if !slices.Contains(refusals, model.CodeOf(err)) {
+		return err
+	}
+
+	// The differences help to understand a refusal, and are all that a caller without permission to apply can get.
+	c.refusal = withOnlyHint(err)
+	if len(compared.Missing) > 0 {
+		if compared, err = s.cl.Direct().CompareSite(s.ctx, org, c.request); err != nil {
+			return err
+		}
+	}
+
+	c.plan = &model.Plan{Site: &compared, LeftAlone: compared.LeftAlone()}
+	return nil
+}
+
+func withOnlyHint(err error) error {
+	if model.CodeOf(err) == model.TooLarge {
+		return fmt.Errorf("%w; apply a part at a time with --only, like --only applications/NAME", err)
+	}
+
+	return err
 }
 
 // checkOnly returns an error if a path in --only names nothing that the directory describes.
@@ -157,41 +220,24 @@ func (s *session) checkOnly(tree *site.Tree) error {
 	return nil
 }
 
-func (s *session) fetchTree(org string, how site.FetchOptions) (*site.Tree, error) {
-	line := s.statusLine()
-	defer line.clear()
-	how.Progress = func(n int) { line.set(fmt.Sprintf("%d objects read", n)) }
-	return site.Fetch(s.ctx, s.cl, org, how)
-}
-
-func (s *session) noteMissing(secrets []string) {
-	for _, name := range secrets {
-		s.note("%s", output.OneLine("warning: neither the directory nor the server has the value of the secret "+name))
-	}
-}
-
 // printApplied prints a line for each difference that was applied.
-func (s *session) printApplied(all []site.Difference) error {
-	for _, d := range all {
-		text := d.Path
-		if s.out.IsDocument() {
-			break
+func (s *session) printApplied(plan *model.Plan) error {
+	if s.out.IsDocument() {
+		return nil // the differences were printed before the question
+	}
+
+	if !s.out.IsTabular() {
+		return s.printDifferences(plan)
+	}
+
+	for _, d := range plan.Site.Differences {
+		separator := " "
+		if d.AwaitsPlatform {
+			separator = " is being "
 		}
 
-		if s.out.IsTabular() {
-			separator := " "
-			if d.AwaitsPlatform() {
-				separator = " is being "
-			}
-
-			text = d.Title() + separator + map[string]string{
-				site.Create: "created",
-				site.Update: "updated",
-				site.Delete: "deleted",
-			}[d.Action] + changedSettings(d)
-		}
-
-		if _, err := fmt.Fprintln(s.out.W, output.OneLine(text)); err != nil {
+		verb := map[string]string{site.Create: "created", site.Update: "updated", site.Delete: "deleted"}[d.Action]
+		if _, err := fmt.Fprintln(s.out.W, output.OneLine(d.Title+separator+verb+changedSettings(d))); err != nil {
 			return err
 		}
 	}
@@ -200,7 +246,7 @@ func (s *session) printApplied(all []site.Difference) error {
 }
 
 // changedSettings returns the settings that a difference changes, as in ": settings/port, settings/level", or "".
-func changedSettings(d site.Difference) string {
+func changedSettings(d model.SiteDifference) string {
 	var names []string
 	for _, f := range d.Fields {
 		if strings.HasPrefix(f.Name, "settings/") {
@@ -215,38 +261,84 @@ func changedSettings(d site.Difference) string {
 	return ": " + strings.Join(names, ", ")
 }
 
-// printDifferences prints differences. Tables have a line for each object and field, and diffs of strings.
-func (s *session) printDifferences(all []site.Difference) error {
-	if s.out.IsDocument() || s.out.Format == "name" {
-		items := make([]json.RawMessage, 0, len(all))
-		for _, d := range all {
-			b, err := json.Marshal(d)
-			if err != nil {
-				return fmt.Errorf("printing: %w", err)
-			}
-
-			items = append(items, b)
-		}
-
-		return s.printList(items, output.Columns("PATH", "path"))
-	}
-
-	_, err := io.WriteString(s.out.W, differencesText(all))
-	return err
+// loss is an application that a plan uninstalls, or a secret that it deletes. It has the fields of a difference.
+type loss struct {
+	model.SiteDifference
+	Hosts []string `json:"hosts,omitempty"`
 }
 
-func writeDifferences(b *strings.Builder, all []site.Difference) {
-	for _, d := range all {
+// losses returns what every output format lists before the differences, so that a reviewer can't miss it.
+func losses(plan *model.Plan) (all []loss) {
+	for _, name := range slices.Sorted(maps.Keys(plan.Uninstalls)) {
+		hosts := plan.Uninstalls[name]
+		all = append(all, loss{Hosts: hosts, SiteDifference: model.SiteDifference{
+			Action: "uninstall",
+			Kind:   "application",
+			Path:   "applications/" + name,
+			Title:  name + " from " + someHosts(hosts),
+		}})
+	}
+
+	for _, path := range plan.Site.DeletedSecrets {
+		secret := model.SiteDifference{Action: site.Delete, Kind: "secret", Path: path, Title: "the secret " + path}
+		all = append(all, loss{SiteDifference: secret})
+	}
+
+	return all
+}
+
+func lossesText(plan *model.Plan) string {
+	var b strings.Builder
+	for _, l := range losses(plan) {
+		fmt.Fprintf(&b, "This %ss %s.\n", l.Action, output.OneLine(l.Title))
+	}
+
+	return b.String()
+}
+
+// printDifferences prints the losses and differences of a site's plan.
+func (s *session) printDifferences(plan *model.Plan) error {
+	if !s.out.IsDocument() && s.out.Format != "name" {
+		_, err := io.WriteString(s.out.W, differencesText(plan))
+		return err
+	}
+
+	items := []json.RawMessage{}
+	for _, l := range losses(plan) {
+		items = append(items, model.ToJSON(l))
+	}
+
+	for _, d := range plan.Site.Differences {
+		items = append(items, model.ToJSON(d))
+	}
+
+	return s.printList(items, output.Columns("PATH", "path"))
+}
+
+// differencesText has a line for each loss, object and field of a site's plan, and diffs of strings.
+func differencesText(plan *model.Plan) string {
+	var b strings.Builder
+	if text := lossesText(plan); text != "" {
+		b.WriteString(text + "\n")
+	}
+
+	for _, d := range plan.Site.Differences {
 		sign := map[string]string{site.Create: "+", site.Update: "~", site.Delete: "-"}[d.Action]
-		fmt.Fprintf(b, "%s %s\n", sign, output.OneLine(d.Title()))
+		fmt.Fprintf(&b, "%s %s\n", sign, output.OneLine(d.Title))
 		for _, f := range d.Fields {
-			writeField(b, f)
+			writeField(&b, f)
+		}
+
+		for _, edit := range d.Undoes {
+			fmt.Fprintf(&b, "    This undoes an edit outside the site: %s.\n", output.OneLine(edit))
 		}
 	}
+
+	return b.String()
 }
 
 // writeField writes how a field differs: as a diff if there is one, or else as "server value -> local value".
-func writeField(b *strings.Builder, f site.Field) {
+func writeField(b *strings.Builder, f model.SiteField) {
 	if f.Diff != "" {
 		fmt.Fprintf(b, "    %s:\n", output.OneLine(f.Name))
 		for line := range strings.Lines(f.Diff) {
@@ -256,15 +348,15 @@ func writeField(b *strings.Builder, f site.Field) {
 		return
 	}
 
-	sides := [2]string{}
-	for i, v := range []any{f.Server, f.Folder} {
-		doc, err := json.Marshal(v)
-		if err != nil || v == nil {
-			doc = []byte("(none)")
-		}
+	fmt.Fprintf(b, "    %s: %s -> %s\n", output.OneLine(f.Name), fieldValueText(f.Server), fieldValueText(f.Folder))
+}
 
-		sides[i] = string(doc)
+// fieldValueText returns a value as JSON, without the escapes for HTML that the server has added.
+func fieldValueText(value json.RawMessage) string {
+	text := jsontext.Value(slices.Clone(value))
+	if err := text.Format(); err != nil {
+		return "(none)"
 	}
 
-	fmt.Fprintf(b, "    %s: %s -> %s\n", output.OneLine(f.Name), output.OneLine(sides[0]), output.OneLine(sides[1]))
+	return output.OneLine(string(text))
 }

@@ -35,8 +35,7 @@ type expectation struct {
 	mayBeHidden bool
 	owners      []string
 
-	machines     []site.MachineWait // the site's machines that are being created or destroyed
-	hasPostponed bool               // see site.SiteComparison.HasPostponed
+	machines []model.SiteMachine // the site's machines that are being created or destroyed
 
 	hostIDs map[string]bool // the hosts that the last survey has selected
 }

@@ -45,14 +45,20 @@ promotion. To move an organization, follow the steps in docs/reference/cluster.m
 
 // exportSite implements "muster export".
 func exportSite(s *session, dir, org string) error {
-	records, err := s.siteRecords(org)
+	export, err := s.cl.ExportSite(s.ctx, org, client.WithUnmasked(s.on("with-secrets")))
 	if err != nil {
 		return err
 	}
 
-	tree, err := fetchExport(s, org)
+	tree, err := site.DecodeExport(org, export)
 	if err != nil {
 		return err
+	}
+
+	if s.on("with-secrets") {
+		if err := tree.ExtractSecrets(); err != nil {
+			return err
+		}
 	}
 
 	if err := tree.WriteSite(dir, org); err != nil {
@@ -73,13 +79,13 @@ func exportSite(s *session, dir, org string) error {
 		return err
 	}
 
-	for _, record := range records {
-		if err := checkout.AddBase(record.LastApply.ID); err != nil {
+	for _, id := range export.Applies {
+		if err := checkout.AddBase(id); err != nil {
 			return err
 		}
 	}
 
-	// Read the site back, because an export omits some hosts and secrets, and those must never be pruned.
+	// Read the site back, because an export omits some hosts and secrets, and those must never be deleted.
 	exported, err := site.ReadSite(dir, site.SiteOptions{})
 	if err != nil {
 		s.note("warning: the exported site needs corrections: %s", output.OneLine(err.Error()))
@@ -87,23 +93,4 @@ func exportSite(s *session, dir, org string) error {
 	}
 
 	return checkout.SetExported(tree.DeclaredIDs(exported))
-}
-
-// fetchExport reads an organization, including its secrets if --with-secrets is set.
-func fetchExport(s *session, org string) (*site.Tree, error) {
-	if !s.on("with-secrets") {
-		return s.fetchTree(org, site.FetchOptions{})
-	}
-
-	_, err := s.cl.GetOrganization(s.ctx, org, client.WithRequireSecrets(true), client.WithObfuscate(true))
-	if err != nil {
-		return nil, err
-	}
-
-	tree, err := s.fetchTree(org, site.FetchOptions{})
-	if err != nil {
-		return nil, err
-	}
-
-	return tree, tree.FetchSecrets(s.ctx, s.cl)
 }

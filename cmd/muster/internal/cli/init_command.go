@@ -39,7 +39,7 @@ To start from an organization's current configuration instead, use muster export
 // siteTemplate is the muster.yaml of muster init, with the names of site and organization.
 const siteTemplate = `# yaml-language-server: $schema=.schema/site.json
 # Check: muster validate. See the plan: muster plan. Apply: muster apply.
-site: %s # apply --prune deletes only what this site owns
+site: %s # apply deletes only what this site owns
 organization: %s
 
 # Values for all hosts. Environments, roles and hosts override them.

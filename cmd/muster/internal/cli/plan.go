@@ -204,6 +204,22 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	if p.NoAccessToAllResources {
 		b.WriteString("\nand hosts that you may not read\n")
 	}
+
+	b.WriteString(leftAloneText(p))
+}
+
+// leftAloneText lists the hosts that deliberately keep something other than the site declares, or returns "".
+func leftAloneText(p *model.Plan) string {
+	if len(p.LeftAlone) == 0 {
+		return ""
+	}
+
+	var b strings.Builder
+	for _, g := range p.LeftAlone {
+		fmt.Fprintf(&b, "  %s  %s\n", someHosts(g.Hosts), output.OneLine(g.Reason))
+	}
+
+	return "\nLeft alone:\n" + b.String()
 }
 
 // writePlanCounts says how many hosts would change, and how many of them the plan is based on.

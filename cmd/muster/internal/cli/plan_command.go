@@ -3,13 +3,11 @@ package cli
 import (
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
-	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -22,23 +20,21 @@ func planCommand() command {
 		long: `Compare a site with the server, and show what muster apply would do on each host. Nothing is
 changed. DIR defaults to the current directory.
 
-The plan marks objects that would be created with +, changed with ~, and deleted by --prune with -.
-It ignores fields and types of objects that the site doesn't mention, and fields that only the
-server sets. It never shows secrets.
+The plan first lists the applications that would be uninstalled and the secrets that would be
+deleted. It then marks objects that would be created with +, changed with ~, and deleted with -. It
+ignores what the site neither declares nor owns, and never shows secrets.
 
 With --detailed-exitcode, the exit status is also 2 while one of the site's rollouts is unfinished
-or failing on a host.
+or failing on a host, and while a manual setting overrides the site's value.
 
 -o markdown prints the plan as a comment for a pull request, and fails if muster apply would be
-refused. The last line contains the plan's ID, which you can pass to muster apply --prune --plan.`,
+refused. The last line contains the plan's ID, which you can pass to muster apply --plan.`,
 		example: "  muster plan\n" +
 			"  muster plan ./site --detailed-exitcode || echo differs\n" +
 			"  muster plan -o markdown > comment.md",
 		aliases: []string{"diff"},
 		flags: func(f *pflag.FlagSet) {
-			onlyFlag(f)
-			f.Bool("take-over", false, "with -o markdown, show the plan for muster apply --take-over")
-			f.IntSlice("override", nil, "with -o markdown, show the plan for muster apply --override `REVISION`")
+			siteFlags(f)
 			f.Bool("detailed-exitcode", false, "exit with status 2 if there are differences, and 0 only if there are none")
 		},
 	}
@@ -51,41 +47,38 @@ func planDirectory(s *session) error {
 		return err
 	}
 
-	c, err := s.compare(dir)
+	c, err := newComparison(s, dir)
 	if err != nil {
 		return err
 	}
 
-	s.noteMissing(c.missing)
+	if err := c.requestPlan(s); err != nil {
+		return err
+	}
+
+	// A reviewer's lack of permission says nothing about the site.
+	if model.CodeOf(c.refusal) == model.Forbidden {
+		c.plan.Untried = "There is no plan for hosts, because it needs permission to apply: " + c.refusal.Error()
+		c.refusal = nil
+	}
+
+	if failure := firstFailure(c.plan); failure != "" && c.refusal == nil {
+		c.refusal = model.Errorf(model.Invalid, "%s", failure)
+	}
+
 	if s.out.Format == formMarkdown {
 		err = printMarkdown(s, c)
 	} else {
-		err = s.printDifferences(c.all)
+		err = printSitePlan(s, c)
 	}
 
 	if err != nil {
 		return err
-	}
-
-	differs := len(c.all) > 0 || len(c.site.Added) > 0 || c.site.Refusal != nil
-	if !differs && s.out.IsTabular() {
-		s.note("The site and the server have no differences.")
-	}
-
-	plan, refusal := trySite(s, c)
-	if refusal != nil {
-		s.note("warning: muster apply would be refused: %s", output.OneLine(refusal.Error()))
-	}
-
-	if plan != nil && s.out.IsTabular() {
-		if _, err := io.WriteString(s.out.W, sitePlanText(c, plan)); err != nil {
-			return err
-		}
 	}
 
 	switch {
 	case !s.on("detailed-exitcode"):
-	case differs:
+	case c.differs():
 		return errDifferences
 	default:
 		return s.checkSiteApplied(c.local)
@@ -94,50 +87,64 @@ func planDirectory(s *session) error {
 	return nil
 }
 
-// trySite returns what applying a site would do on hosts, or the reason why it would be refused. Both are nil if
-// nothing differs, or if the dry run fails for another reason, such as a lack of permission.
-func trySite(s *session, c comparison) (plan *model.Plan, refusal error) {
-	if c.site.Refusal != nil || c.newOrganization || len(c.all) == 0 || s.out.Format == formMarkdown {
-		return nil, c.site.Refusal
-	}
-
-	plan, err := planComparison(s, c)
-	if model.CodeOf(err) == model.Conflict {
-		return nil, err
-	}
-
-	return plan, nil
+// differs reports whether the plan counts as a difference for --detailed-exitcode.
+func (c *comparison) differs() bool {
+	compared := c.plan.Site
+	return c.hasWork() || c.refusal != nil || compared.HasAddedSettings || len(compared.LeftAlone()) > 0
 }
 
-// planComparison requests a dry run of applying the compared site, unless the site is already known to be refused.
-func planComparison(s *session, c comparison) (*model.Plan, error) {
-	if c.site.Refusal != nil {
-		return nil, c.site.Refusal
+// printSitePlan prints the result of "muster plan" in any format but Markdown.
+func printSitePlan(s *session, c *comparison) error {
+	if err := s.printDifferences(c.plan); err != nil {
+		return err
 	}
 
-	doc, err := s.siteRequest(c)
-	if err != nil {
-		return nil, err
+	if c.refusal != nil {
+		s.note("warning: muster apply would be refused: %s", output.OneLine(c.refusal.Error()))
 	}
 
-	return s.planSite(c.local.Organization, doc)
+	if !s.out.IsTabular() {
+		noteLeftAlone(s, c.plan)
+		return nil
+	}
+
+	if !c.differs() {
+		s.note("The site and the server have no differences.")
+	}
+
+	text := c.hostsText()
+	if c.hasWork() && c.plan.ID != "" && c.refusal == nil {
+		flags := "--plan " + c.plan.ID
+		for _, host := range c.request.Destroy {
+			flags = "--destroy " + model.ShellWord(host) + " " + flags
+		}
+
+		text += "\nTo apply exactly this, run muster apply with " + output.OneLine(flags) + "\n"
+	}
+
+	_, err := io.WriteString(s.out.W, text)
+	return err
 }
 
-// sitePlanText formats the part of "muster plan" that concerns hosts.
-func sitePlanText(c comparison, plan *model.Plan) string {
+// hostsText formats the part of a site's plan that concerns hosts. Unless it is empty, it starts with an empty line.
+func (c *comparison) hostsText() string {
 	var b strings.Builder
-	b.WriteString("\n")
-	writePlanHosts(&b, plan)
-	if plan.ID == "" {
-		return b.String()
+	switch {
+	case c.hasWork() && c.plan.DryRun:
+		writePlanHosts(&b, c.plan)
+		return "\n" + b.String()
+	case c.hasWork() && c.plan.Untried != "":
+		return "\n" + output.OneLine(c.plan.Untried) + "\n" + leftAloneText(c.plan)
 	}
 
-	flags := "--plan " + output.OneLine(plan.ID)
-	if slices.ContainsFunc(c.all, func(d site.Difference) bool { return d.Action == site.Delete }) {
-		flags = "--prune " + flags
-	}
+	return leftAloneText(c.plan)
+}
 
-	return b.String() + "\nTo apply exactly this, run muster apply with " + flags + "\n"
+// noteLeftAlone prints what a plan leaves alone to standard error, for output that doesn't include the plan's hosts.
+func noteLeftAlone(s *session, plan *model.Plan) {
+	for line := range strings.Lines(strings.TrimSpace(leftAloneText(plan))) {
+		s.note("%s", strings.TrimSuffix(line, "\n"))
+	}
 }
 
 // formMarkdown is the output of muster plan for a pull request.
@@ -145,62 +152,33 @@ const formMarkdown = "markdown"
 
 // printMarkdown prints the differences as a comment for a pull request. It adds the plan for the hosts. If
 // applying the site would be refused, the comment says so, and the refusal is returned.
-func printMarkdown(s *session, c comparison) error {
+func printMarkdown(s *session, c *comparison) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "### Muster: objects that differ: %d\n", len(c.all))
-	if len(c.all) > 0 {
-		var objects strings.Builder
-		writeDifferences(&objects, c.all)
-		writeBlock(&b, objects.String())
+	fmt.Fprintf(&b, "### Muster: objects that differ: %d\n", len(c.plan.Site.Differences))
+	if objects := differencesText(c.plan); objects != "" {
+		writeBlock(&b, objects)
 	}
 
-	var refusal error
-	if !c.newOrganization {
-		refusal = writeMarkdownPlan(s, &b, c)
+	hosts := strings.TrimPrefix(c.hostsText(), "\n")
+	if c.refusal != nil {
+		hosts = "muster apply would be refused: " + output.OneLine(c.refusal.Error()) + "\n" + hosts
+	}
+
+	if hosts != "" {
+		b.WriteString("\n### Hosts\n")
+		writeBlock(&b, hosts)
+	}
+
+	// Print the ID even if nothing differs, so that a merge does not apply differences that arise later.
+	if c.plan.DryRun && c.refusal == nil {
+		writePlanID(&b, c.plan)
 	}
 
 	if _, err := io.WriteString(s.out.W, b.String()); err != nil {
 		return err
 	}
 
-	return refusal
-}
-
-// writeMarkdownPlan requests a dry run of applying a site, and writes the effect on hosts and the plan's ID to b, for a
-// pull request comment. It returns the reason why applying the site would be refused, or nil. A reviewer's lack of
-// permission for the dry run is not such a reason.
-func writeMarkdownPlan(s *session, b *strings.Builder, c comparison) (refusal error) {
-	p, err := planComparison(s, c)
-	var hosts strings.Builder
-	switch {
-	case model.CodeOf(err) == model.Forbidden:
-		hosts.WriteString("There is no plan for hosts, because it needs permission to apply: " +
-			output.OneLine(err.Error()) + "\n")
-	case err != nil:
-		refusal = err
-	case firstFailure(p) != "":
-		refusal = model.Errorf(model.Invalid, "%s", firstFailure(p))
-	}
-
-	if refusal != nil {
-		hosts.WriteString("muster apply would be refused: " + output.OneLine(refusal.Error()) + "\n")
-	}
-
-	if p != nil {
-		writePlanHosts(&hosts, p)
-	}
-
-	if len(c.all) > 0 || refusal != nil {
-		b.WriteString("\n### Hosts\n")
-		writeBlock(b, hosts.String())
-	}
-
-	// Print the ID even if nothing differs, so that a merge does not apply differences that arise later.
-	if p != nil && refusal == nil {
-		writePlanID(b, p)
-	}
-
-	return refusal
+	return c.refusal
 }
 
 // writeBlock writes text as a Markdown code block, with a fence that does not occur in the text. It truncates the text

@@ -54,6 +54,9 @@ type session struct {
 	namedRollout         bool // the command has printed the id of its rollout
 	reported             bool // the command has printed what it wrote
 	isDescribedByRollout bool // the report starts with the rollout's description, in place of a confirmation
+
+	// unfinished is the result of a command that has deliberately left something undone, unless its wait fails.
+	unfinished error
 }
 
 func newSession(cmd *cobra.Command, args []string, env func(string) string) *session {

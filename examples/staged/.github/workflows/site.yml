@@ -40,7 +40,7 @@ jobs:
           pr=$(gh api "repos/$GITHUB_REPOSITORY/commits/$GITHUB_SHA/pulls" --jq '.[0].number')
           plan=$(gh pr view "$pr" --json comments --jq '.comments[] | select(.author.login == "github-actions") | .body' |
             sed -n 's/^To do exactly this or nothing: --plan //p' | tail -n 1)
-          muster apply --prune --plan "$plan"
+          muster apply --plan "$plan"
       - name: Promote
         if: github.event_name == 'workflow_dispatch'
         env: {REVISION: "${{ inputs.revision }}"}

@@ -1,0 +1,115 @@
+package api
+
+import (
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/host/machines"
+	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// routesByName has all routes by their names and levels.
+var routesByName = sync.OnceValue(func() map[[2]string]spec.Route {
+	all := map[[2]string]spec.Route{}
+	for _, route := range spec.Routes() {
+		all[[2]string{route.Name, route.Level}] = route
+	}
+
+	return all
+})
+
+// operationCall returns the call for one of a site's operations. It has the same caller as c, and shares its limits.
+func operationCall(c *call, op site.Operation) *call {
+	sub := &call{srv: c.srv, request: c.request, caller: c.caller, heldShares: c.heldShares}
+	sub.partOfSite = true
+	sub.outcome = outcome{writer: c.writer, header: c.header, chargedOrgID: c.chargedOrgID}
+	sub.route = routesByName()[[2]string{op.Route, op.Level}]
+	sub.endpoint = c.srv.endpoints[op.Route].forRequest()
+	sub.params = op.Params
+	sub.query = url.Values{op.Flag: {"true"}}
+	sub.body = op.Body
+
+	// Drop the outer request's headers, such as its conditions. Only Prefer applies to each operation.
+	sub.req = c.req.WithContext(c.req.Context()) // a shallow copy
+	sub.req.Method = sub.route.Method
+	sub.req.Header = http.Header{"Prefer": c.req.Header.Values("Prefer")}
+	return sub
+}
+
+// siteOrganization returns the organization as viewer may see it in r.
+func siteOrganization(c *call, r state.Reader, at scope, viewer caller) site.Organization {
+	org := site.Organization{Row: at.org, State: r, Grants: viewer.grantsOf(r, at.org.ID)}
+	org.MayCall = func(route string) bool { return org.Grants.At("", "").Has(c.srv.endpoints[route].need) }
+	org.Read = func(op site.Operation) (any, error) {
+		if err := c.req.Context().Err(); err != nil {
+			return nil, err
+		}
+
+		sub := operationCall(c, op)
+		sub.caller = viewer
+		at, err := sub.scope(r)
+		if err != nil {
+			return nil, err
+		}
+
+		return sub.endpoint.read(sub, r, at)
+	}
+
+	return org
+}
+
+// writeSitePart runs one of a site's operations with the permissions and checks of its endpoint.
+func writeSitePart(c *call, tx *state.Tx, op site.Operation) (any, error) {
+	if err := c.req.Context().Err(); err != nil {
+		return nil, err
+	}
+
+	// An application's document includes small files, and the comparison has limited its size without them.
+	sub := operationCall(c, op)
+	limit := sub.endpoint.body.limit(&c.srv.cfg)
+	for _, body := range append(slices.Collect(maps.Values(op.Files)), op.Body) {
+		if int64(len(body)) > limit && sub.endpoint.body != largeBody {
+			return nil, model.Errorf(model.Invalid, "its document or one of its files is larger than %d bytes", limit)
+		}
+	}
+
+	write := sub.endpoint.write
+	switch {
+	case op.Tree != nil:
+		write = (&treeUpload{tree: op.Tree}).store
+	case op.Files != nil:
+		write = withTemplated(func(_ *call, tx *state.Tx, owner fileOwner) (any, error) {
+			return nil, orchestrate.PutFileContents(tx, owner.orgID, owner.objectID, maps.All(op.Files))
+		})
+	}
+
+	_, result, err := checkedWrite(sub, tx, write)
+	return result, err
+}
+
+// provisionForSite is writeSitePart for an operation that provisions a host. The machine waits for the site's rollout.
+func provisionForSite(c *call, tx *state.Tx, op site.Operation) (any, error) {
+	if err := c.req.Context().Err(); err != nil {
+		return nil, err
+	}
+
+	sub := operationCall(c, op)
+	at, machine, err := checkedWrite(sub, tx, sub.endpoint.write)
+	if err != nil {
+		return nil, err
+	}
+
+	c.machineWarnings = model.Union(c.machineWarnings, sub.machineWarnings)
+	if c.rollout != nil && c.rollout.Unreleased {
+		err = machines.AwaitRelease(tx, at.host.ID, c.rollout)
+	}
+
+	return machine, err
+}

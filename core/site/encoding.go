@@ -1,0 +1,270 @@
+package site
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/filetree"
+	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Limits of a site in a request.
+const (
+	maxObjects       = 100_000
+	maxObjectBytes   = 4 << 20   // of one document
+	maxComparedBytes = 256 << 20 // of all files, in the site and on the server each
+	maxListed        = 1000      // paths in Only, and hosts in Destroy
+)
+
+// Contents has the contents of files by their digests.
+type Contents map[string][]byte
+
+func (all Contents) add(content []byte) (digest string) {
+	digest = state.Digest(content)
+	all[digest] = content
+	return digest
+}
+
+// Encode returns the objects as the API has them, and adds their files to contents. It includes the objects that Only
+// has filtered out.
+func (t *Tree) Encode(contents Contents) (objects []model.SiteObject) {
+	for _, o := range t.all().Objects {
+		encoded := model.SiteObject{
+			Type:        o.Type.Name,
+			Name:        o.fullName(),
+			Document:    model.ToJSON(o.Doc),
+			Files:       map[string]string{},
+			Trees:       map[string][]model.TreeEntry{},
+			Machine:     o.wantsMachine || o.Machine != nil,
+			Defaults:    o.usesDefaults,
+			OnlyNamed:   o.onlyNamed,
+			RenamedFrom: o.renamedFrom,
+			Source:      o.source,
+		}
+
+		if o.unmasked != nil {
+			encoded.Unmasked = model.ToJSON(o.unmasked)
+		}
+
+		for name, content := range o.Contents {
+			encoded.Files[name] = contents.add(content)
+		}
+
+		for name, tree := range o.trees {
+			encoded.Trees[name] = append([]model.TreeEntry{}, tree.Entries...)
+			maps.Copy(contents, tree.Contents)
+		}
+
+		objects = append(objects, encoded)
+	}
+
+	return objects
+}
+
+// DecodeExport returns the tree of an exported organization. Names become paths, so it doesn't trust the server.
+func DecodeExport(org string, export model.SiteExport) (*Tree, error) {
+	tree, err := decode(org, export.Objects)
+	if err != nil {
+		return nil, err
+	}
+
+	missing, err := fillContents(tree.Objects, Contents{}, export.Contents)
+	if len(missing) > 0 {
+		return nil, model.Errorf(model.Invalid, "the export lacks the content with the digest %.64q", missing[0])
+	}
+
+	return tree, err
+}
+
+// decode reverses Encode, except that the objects have no contents until fillContents adds them.
+func decode(org string, objects []model.SiteObject) (*Tree, error) {
+	if len(objects) == 0 || len(objects) > maxObjects {
+		return nil, model.Errorf(model.Invalid, "specify 1 to %d objects, starting with the organization", maxObjects)
+	}
+
+	tree := &Tree{Organization: org}
+	types := model.SiteTypes()
+	byName := map[typedName]*Object{}
+	paths := set{}
+	for _, encoded := range objects {
+		title := fmt.Sprintf("%.40s %.200q", encoded.Type, encoded.Name)
+		i := slices.IndexFunc(types, func(t model.Type) bool { return t.Name == encoded.Type && !t.Local })
+		if i < 0 {
+			return nil, model.Errorf(model.Invalid, "%s: a site has no objects of this type", title)
+		}
+
+		ownerName, name := path.Split(encoded.Name)
+		owner := byName[typedName{types[i].Owner, strings.TrimSuffix(ownerName, "/")}]
+		if types[i].Owner == "" && encoded.Name == "" {
+			name = org
+		} else if owner == nil {
+			return nil, model.Errorf(model.Invalid, "%s: list its owner first, and omit the organization's name", title)
+		}
+
+		o := newObject(types[i], owner, name)
+		if err := o.decode(encoded); err != nil {
+			return nil, model.Errorf(model.Invalid, "%s: %v", title, err)
+		}
+
+		if paths[o.home] {
+			return nil, model.Errorf(model.Invalid, "%s is listed twice: keep one", o.Title())
+		}
+
+		paths[o.home] = true
+		byName[typedName{encoded.Type, encoded.Name}] = o
+		tree.Objects = append(tree.Objects, o)
+	}
+
+	return tree, nil
+}
+
+func (o *Object) decode(encoded model.SiteObject) (err error) {
+	o.whole = isWhole(o.Type)
+	o.digests = encoded.Files
+	o.wantsMachine = encoded.Machine
+	o.usesDefaults = encoded.Defaults
+	o.onlyNamed = encoded.OnlyNamed
+	o.renamedFrom = encoded.RenamedFrom
+	o.source = encoded.Source
+	for name, entries := range encoded.Trees {
+		o.trees[name] = &filetree.Tree{Entries: entries}
+	}
+
+	if len(encoded.Document) > maxObjectBytes {
+		return fmt.Errorf("the document is larger than %d bytes", maxObjectBytes)
+	}
+
+	if o.Doc, err = ordered.DecodeObject([]byte(cmp.Or(string(encoded.Document), "{}"))); err != nil {
+		return err
+	}
+
+	if encoded.Unmasked != nil {
+		if o.unmasked, err = ordered.DecodeObject(encoded.Unmasked); err != nil {
+			return err
+		}
+	}
+
+	o.Doc.SetValueForKey(o.Type.NameField, o.name)
+	if o.Type.Settings && o.Doc.Get("settings") == nil {
+		o.Doc.SetValueForKey("settings", []any{})
+	}
+
+	for name := range o.digests {
+		isFile := o.Type.Files && path.Dir(name) == archive.FilesDir
+		if !isFile && (!o.Type.Picture || name != archive.PictureFile) {
+			return fmt.Errorf("it cannot have the content %.200q", name)
+		}
+	}
+
+	return model.CheckName(o.Type.Title, o.name)
+}
+
+// decodeDeclared is like decode for the objects of a request. It also refuses what the comparison would ignore.
+func decodeDeclared(org string, objects []model.SiteObject) (*Tree, error) {
+	tree, err := decode(org, objects)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, o := range tree.Objects {
+		if err := o.checkDeclared(); err != nil {
+			return nil, model.Errorf(model.Invalid, "%s: %v", o.Title(), err)
+		}
+	}
+
+	return tree, nil
+}
+
+func (o *Object) checkDeclared() error {
+	if err := json.Unmarshal(model.ToJSON(o.Doc), o.Type.New()); err != nil {
+		return err
+	}
+
+	for _, key := range o.Type.Computed {
+		if key != o.Type.NameField && !isEmpty(o.Doc.Get(key)) {
+			return fmt.Errorf("the document cannot set %q: omit it", key)
+		}
+	}
+
+	settings, _ := o.Doc.Get("settings").([]any)
+	switch unused := o.unusedParts(); {
+	case len(unused) > 0:
+		return errors.New(unused[0])
+	case len(items(o.Doc, "settings")) < len(settings):
+		return errors.New("each setting needs a key of its own")
+	case o.wantsMachine && o.Type.Name != "host", o.usesDefaults && o.Type.Name != "platform",
+		o.renamedFrom != "" && !isRenamable(o.Type), len(o.trees) > 0 && o.Type.Name != "application", o.unmasked != nil:
+		return errors.New("one of machine, defaults, renamedFrom, trees and unmasked does not apply to it: omit that")
+	}
+
+	return nil
+}
+
+// fillContents adds the contents that decoded objects name, from known and sent. If some are in neither, it only
+// returns their digests.
+func fillContents(objects []*Object, known Contents, sent [][]byte) (missing []string, err error) {
+	for _, content := range sent {
+		known.add(content)
+	}
+
+	// A short request can name one large content many times, so every use counts.
+	size := 0
+	for _, o := range objects {
+		for _, digest := range o.contentDigests() {
+			content, ok := known[digest]
+			size += len(content)
+			if !ok {
+				missing = append(missing, digest)
+			}
+		}
+	}
+
+	if size > maxComparedBytes {
+		return nil, errTooManyBytes()
+	}
+
+	if len(missing) > 0 {
+		return slices.Compact(slices.Sorted(slices.Values(missing))), nil
+	}
+
+	for _, o := range objects {
+		for name, digest := range o.digests {
+			o.Contents[name] = known[digest]
+		}
+
+		for name, tree := range o.trees {
+			if o.trees[name], err = filetree.FromEntries(tree.Entries, known); err != nil {
+				return nil, err
+			}
+		}
+	}
+
+	return nil, nil
+}
+
+// contentDigests returns the digests of the files of a decoded object, including the files in its trees.
+func (o *Object) contentDigests() []string {
+	digests := slices.Collect(maps.Values(o.digests))
+	for _, tree := range o.trees {
+		for _, entry := range tree.Entries {
+			if entry.IsFile() {
+				digests = append(digests, entry.Digest)
+			}
+		}
+	}
+
+	return digests
+}
+
+func errTooManyBytes() error {
+	return model.Errorf(model.TooLarge, "the files have more than %d MiB together", maxComparedBytes>>20)
+}

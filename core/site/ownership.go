@@ -1,0 +1,250 @@
+package site
+
+import (
+	"cmp"
+	"maps"
+	"path"
+	"slices"
+
+	"github.com/muster-hq/muster/core/change/sites"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// owners says which objects and settings the sites of an organization own, by ID.
+type owners struct {
+	record   model.SiteRow // of the compared site; zero if it has never been applied
+	recorded set           // what that record has
+	owned    set           // recorded, and what the site has exported
+	foreign  set           // what all other sites own
+}
+
+func readOwners(r state.Reader, orgID string, req model.SiteRequest) owners {
+	all := owners{foreign: set{}}
+	for _, row := range state.List[model.SiteRow](r, model.ObjectsOf(orgID)) {
+		if row.Name == req.Site {
+			all.record = *row
+		} else {
+			maps.Copy(all.foreign, newSet(row.Objects))
+		}
+	}
+
+	all.recorded = newSet(all.record.Objects)
+	all.owned = maps.Clone(all.recorded)
+	all.assume(req.Exported)
+	return all
+}
+
+// assume counts IDs as the site's, unless another site owns them.
+func (all owners) assume(ids []string) {
+	for _, id := range ids {
+		all.owned[id] = !all.foreign[id]
+	}
+}
+
+// planOwnership computes what the site owns after the apply, apart from what the apply creates.
+func (c *Comparison) planOwnership(local, server *Tree) {
+	c.unclaimed = map[string]string{}
+	c.next.Generated = local.all().generatedSettings()
+	maps.Copy(c.next.Fields, c.record.Fields)
+
+	edited := set{}
+	for _, d := range c.differences {
+		for _, f := range d.Fields {
+			edited[path.Join(d.Path, cmp.Or(f.list, f.Name))] = true
+		}
+	}
+
+	var conflicts []string
+	inSite := local.byPath()
+	for _, o := range server.Objects {
+		conflicts = append(conflicts, c.claim(o, inSite[o.home])...)
+		c.claimFields(o, inSite[o.home], edited)
+	}
+
+	if len(conflicts) > 0 && !c.request.TakeOver {
+		c.Refusal = model.Errorf(model.Conflict,
+			"%s; nothing was done: remove these from site %s, or pass --take-over to make it their owner",
+			someOf(conflicts), c.request.Site)
+	}
+
+	if len(c.unclaimed) > 0 && c.org.Grants.At("", "").Has(model.PermEdit) {
+		c.warn("the site does not become the owner of %s, because that requires permission to change them, and to deploy "+
+			"where they apply: ask someone who has it to apply the site once", someOf(slices.Sorted(maps.Values(c.unclaimed))))
+	}
+
+	last := c.record.LastApply
+	isNewCommit := c.request.Commit != "" && !c.request.Dirty && (c.request.Commit != last.Commit || last.Dirty)
+	c.result.HasWrites = isNewCommit || len(c.differences)+len(c.next.Gained)+len(c.next.Lost) > 0 ||
+		!maps.EqualFunc(c.next.Fields, c.record.Fields, slices.Equal)
+
+	// Forgetting is not worth a write. Objects that are hidden from the caller may still exist.
+	if c.org.Grants.Everywhere().Has(model.PermEdit) {
+		c.forgetDeleted(server.all())
+	}
+}
+
+// claim makes the site the owner of a server's object, its machine and its settings, as far as it declares them. local
+// is the site's version of the object, or nil. The result describes the claims on what other sites own.
+func (c *Comparison) claim(server, local *Object) (conflicts []string) {
+	claim := func(doc *ordered.Object, title string, isDeclared, mayChange bool) {
+		id := idIn(doc)
+		if c.recorded[id] || (!isDeclared && !c.owned[id]) {
+			return
+		}
+
+		if c.foreign[id] {
+			conflicts = append(conflicts, "site "+lookup.SiteOf(c.org.State, c.org.Row.ID, id)+" owns "+title)
+		}
+
+		if mayChange && c.mayDeploy(server) {
+			c.next.Gained = append(c.next.Gained, id)
+		} else {
+			c.unclaimed[id] = title
+		}
+	}
+
+	// Every site names the organization, which makes none of them its owner.
+	isDeclared := local != nil && !local.refersTo(server, c.foreign) &&
+		(local.owner != nil || len(local.declaredFields()) > 0)
+	claim(server.Doc, cmp.Or(server.home, "the organization"), isDeclared, c.mayChange(server))
+
+	local = cmp.Or(local, server.withoutContent())
+	if server.Machine != nil {
+		claim(server.Machine, machineOf(server).home, local.wantsMachine, true)
+	}
+
+	declared := items(local.Doc, "settings")
+	settings := items(server.Doc, "settings")
+	for _, key := range itemNames(server.Doc, "settings") {
+		claim(settings[key], path.Join(server.home, "settings", key), declared[key] != nil, true)
+	}
+
+	return conflicts
+}
+
+// claimFields is like claim for the fields of an object. edited has the paths of the fields that the apply writes, and
+// for which it therefore checks the permissions.
+func (c *Comparison) claimFields(server, local *Object, edited set) {
+	id := idIn(server.Doc)
+	if local == nil {
+		delete(c.next.Fields, id)
+		return
+	}
+
+	mayClaim := c.mayChange(server) && c.mayDeploy(server)
+	c.recordFields(local, slices.DeleteFunc(local.declaredFields(), func(key string) bool {
+		return !mayClaim && !edited[path.Join(local.home, key)] && !slices.Contains(c.record.Fields[id], key)
+	}))
+}
+
+// recordFields notes the fields that the site declares for an object.
+func (c *Comparison) recordFields(o *Object, fields []string) {
+	delete(c.next.Fields, c.ids[o.home])
+	if !o.whole && (len(fields) > 0 || o.Type.Name == "host") {
+		c.next.Fields[c.ids[o.home]] = fields
+	}
+}
+
+// declaredFields returns the sorted keys of the object's document, apart from its name and settings.
+func (o *Object) declaredFields() []string {
+	return slices.DeleteFunc(slices.Sorted(slices.Values(o.Doc.Keys())), func(key string) bool {
+		return key == o.Type.NameField || key == "settings"
+	})
+}
+
+// mayChange reports whether the caller may change objects of o's type. A site deletes what it owns, so without this
+// check and mayDeploy, a caller could have an administrator's next apply delete anything.
+func (c *Comparison) mayChange(o *Object) bool {
+	if o.Type.Single {
+		return c.org.MayCall(o.Type.Route + ".set")
+	}
+
+	return c.org.MayCall(o.Type.Route + ".update")
+}
+
+// mayDeploy reports whether the caller may deploy wherever a server's object applies.
+func (c *Comparison) mayDeploy(o *Object) bool {
+	switch envID, hostID := o.place(); {
+	case hostID != "":
+		return c.org.Grants.At(envID, hostID).Has(model.PermDeploy)
+	case envID != "":
+		return c.org.Grants.Throughout(envID).Has(model.PermDeploy)
+	}
+
+	return c.org.Grants.Everywhere().Has(model.PermDeploy)
+}
+
+// place returns the IDs of the environment and the host that a server's object is or belongs to, if any.
+func (o *Object) place() (envID, hostID string) {
+	for at := o; at != nil; at = at.owner {
+		switch at.Type.Name {
+		case "environment":
+			envID = idIn(at.Doc)
+		case "host":
+			hostID = idIn(at.Doc)
+		}
+	}
+
+	return envID, hostID
+}
+
+// forgetDeleted removes the IDs that nothing on the server has from the site's record.
+func (c *Comparison) forgetDeleted(server *Tree) {
+	exists := newSet(server.ids())
+	maps.DeleteFunc(c.next.Fields, func(id string, _ []string) bool { return !exists[id] })
+	for _, id := range c.record.Objects {
+		if !exists[id] {
+			c.next.Lost = append(c.next.Lost, id)
+		}
+	}
+}
+
+// ids returns the IDs of the objects, machines and settings in a server's tree.
+func (t *Tree) ids() (ids []string) {
+	for _, o := range t.Objects {
+		ids = append(ids, idIn(o.Doc))
+		if o.Machine != nil {
+			ids = append(ids, idIn(o.Machine))
+		}
+
+		for _, setting := range items(o.Doc, "settings") {
+			ids = append(ids, idIn(setting))
+		}
+	}
+
+	return ids
+}
+
+// Record stores the apply in the site's record, and returns that record. Call it after the last Run. It writes nothing
+// for a hotfix, which the site's next apply need not include, or if nothing has changed.
+func (c *Comparison) Record(tx *state.Tx) (model.Site, error) {
+	if !c.result.HasWrites || c.request.Hotfix != "" {
+		return sites.Get(tx, c.org.Row.ID, c.request.Site), nil
+	}
+
+	for _, d := range c.differences {
+		if d.Action == Delete {
+			continue
+		}
+
+		for _, name := range itemNames(d.local.Doc, "settings") {
+			key := model.SettingKey(c.ids[d.Path], name)
+			_, existed := state.Get[model.SettingRow](tx.Before(), key)
+			if row, ok := state.Get[model.SettingRow](tx.Untracked(), key); ok && !existed {
+				c.next.Gained = append(c.next.Gained, row.ID)
+			}
+		}
+	}
+
+	return sites.Record(tx, c.org.Row.ID, c.request, c.next)
+}
+
+// Owns returns a function that reports whether the site owns the object or setting with an ID, and the request's Only
+// includes it. record is the result of Record.
+func (c *Comparison) Owns(record model.Site) func(id string) bool {
+	included := newSet(slices.Concat(c.included, c.next.Gained))
+	return func(id string) bool { return included[id] && record.Owns(id) }
+}

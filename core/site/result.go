@@ -1,0 +1,174 @@
+package site
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Result describes the comparison for the caller. r is the state in which it looks for overridden settings: the state
+// after Record, or the compared state if nothing was written.
+func (c *Comparison) Result(r state.Reader) model.SiteComparison {
+	result := c.describe(c.manualEdits())
+	if c.request.Hotfix == "" && len(result.Missing) == 0 {
+		result.Overridden = c.overridden(r)
+	}
+
+	return result
+}
+
+// Warnings returns the warnings of Result.
+func (c *Comparison) Warnings() []string { return c.result.Warnings }
+
+// describe completes c.result. edits is the result of manualEdits.
+func (c *Comparison) describe(edits map[string]*model.RevisionRow) model.SiteComparison {
+	result := c.result
+	if c.Refusal != nil {
+		result.Refusal = c.Refusal.Error()
+	}
+
+	for _, d := range c.differences {
+		o := cmp.Or(d.local, d.server)
+		described := model.SiteDifference{
+			Action:         d.Action,
+			Kind:           o.Type.Title,
+			Path:           d.Path,
+			Title:          o.Title(),
+			Undoes:         d.undoneEdits(c.ids[d.Path], edits),
+			AwaitsPlatform: d.machine() != nil || o.Machine != nil,
+		}
+
+		for _, f := range d.Fields {
+			// The API calls a role's selector "q", and a site calls it "hosts".
+			if o.Type.Name == "role" && f.Name == "q" {
+				f.Name = "hosts"
+			}
+
+			described.Fields = append(described.Fields,
+				model.SiteField{Name: f.Name, Server: optionalJSON(f.Server), Folder: optionalJSON(f.Folder), Diff: f.Diff})
+		}
+
+		result.Differences = append(result.Differences, described)
+	}
+
+	return result
+}
+
+func optionalJSON(v any) json.RawMessage {
+	if v == nil {
+		return nil
+	}
+
+	return model.ToJSON(v)
+}
+
+// maxSearchedRevisions is how many revisions manualEdits reads.
+const maxSearchedRevisions = 100
+
+// manualEdits returns the newest revision that has changed each row since the site's last apply, by the row's key.
+func (c *Comparison) manualEdits() map[string]*model.RevisionRow {
+	if len(c.differences) == 0 || c.request.Hotfix != "" {
+		return nil
+	}
+
+	edits := map[string]*model.RevisionRow{}
+	searched := 0
+	for _, row := range revision.Newest(c.org.State, c.org.Row.ID, 0) {
+		searched++
+		if searched > maxSearchedRevisions || (row.Source.Site == c.request.Site && !row.EditsTrack()) {
+			break
+		}
+
+		if row.After == "" || row.Actor == "" || row.Canceled || row.EditsTrack() {
+			continue
+		}
+
+		for _, name := range revision.LoadDiff(c.org.State, row.OrgID, row.Before, row.After).Names() {
+			setting, isSetting := state.Get[model.SettingRow](c.org.State, name.Key)
+			if c.recorded[name.Key] || (isSetting && c.mayName(c.org.State, setting)) {
+				edits[name.Key] = cmp.Or(edits[name.Key], row)
+			}
+		}
+	}
+
+	return edits
+}
+
+// undoneEdits says who has edited the parts of an object that the difference changes, and when. id is the object's ID.
+func (d *Difference) undoneEdits(id string, edits map[string]*model.RevisionRow) (undone []string) {
+	for _, u := range slices.Compact(d.units()) {
+		key := id
+		if u.setting != "" {
+			key = model.SettingKey(id, u.setting)
+		}
+
+		if row := edits[key]; row != nil {
+			undone = append(undone, fmt.Sprintf("%s changed %s at %s", row.Actor, d.describe(u), model.FormatTime(row.Created)))
+		}
+	}
+
+	return undone
+}
+
+// noteDeletedSecrets notes the secret settings that a transaction has deleted since before, which may have gone with
+// their objects.
+func (c *Comparison) noteDeletedSecrets(tx *state.Tx, before state.Reader) {
+	var deleted []*model.SettingRow
+	moved := set{} // renaming an application moves settings to other keys
+	isWanted := func(table string) bool { return table == "setting" || table == "application" }
+	for _, name := range state.WrittenSince(tx, before, isWanted) {
+		row, exists := state.GetRow(tx.Untracked(), name.Table, name.Key)
+		old, wasSetting := state.Get[model.SettingRow](before, name.Key)
+		switch setting, isSetting := row.(*model.SettingRow); {
+		case !exists && wasSetting:
+			deleted = append(deleted, old)
+		case !exists:
+			deleted = append(deleted, settingsOfInstallations(tx.Untracked(), name.Key)...)
+		case isSetting && !wasSetting:
+			moved[setting.ID] = true
+		}
+	}
+
+	for _, old := range deleted {
+		if moved[old.ID] || !isSecretRow(before, old) {
+			continue
+		}
+
+		place, _ := lookup.PlaceOf(old, before)
+		if !c.mayName(before, old) {
+			place.Path = "(hidden)"
+		}
+
+		c.result.DeletedSecrets = append(c.result.DeletedSecrets, place.Path)
+	}
+
+	slices.Sort(c.result.DeletedSecrets)
+}
+
+// settingsOfInstallations returns the settings of a deleted application's installations. If a role has installed the
+// application, they disappear only in each host's turn.
+func settingsOfInstallations(r state.Reader, appID string) (rows []*model.SettingRow) {
+	for _, id := range state.Keys[model.ContextRow](r, model.ContextsOfApplication(appID)) {
+		rows = append(rows, lookup.SettingRows(r, id)...)
+	}
+
+	return rows
+}
+
+func isSecretRow(r state.Reader, row *model.SettingRow) bool {
+	_, isSecret := lookup.ShowSetting(row, lookup.ParameterSchema(r, row.Owner, row.Name), lookup.Show{SecretOnly: true})
+	return isSecret
+}
+
+// mayName reports whether the caller may learn that a setting exists.
+func (c *Comparison) mayName(r state.Reader, row *model.SettingRow) bool {
+	permissions := c.org.Grants.AtOwner(r, row.Owner)
+	maySeeKey := permissions.Has(model.PermSecrets) || (c.recorded[row.ID] && permissions.Has(model.PermEdit))
+	return permissions.Has(model.PermView) && (maySeeKey || !isSecretRow(r, row))
+}
