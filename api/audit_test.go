@@ -66,7 +66,7 @@ func longSequence(t *testing.T) {
 // writes reports whether a route writes when it succeeds.
 func writes(r spec.Route) bool {
 	switch r.Name {
-	case "host.preview", "applications.convert", "account.identities.link": // these write nothing
+	case "host.preview", "applications.convert", "sites.compare", "account.identities.link": // these write nothing
 		return false
 	case "host.applications.files.link.show", "host.platform.files.link.show",
 		"host.distribution.files.link.show", "links.show", "cluster.debug.bundle":
@@ -120,6 +120,8 @@ func (a *auditWatch) wrap(t testing.TB, db interface{ Local() *state.View }, h h
 		var recs []model.AuditRecord
 		if v := db.Local(); v.Index() != before { // searching the logs is slow
 			recs = recordsOf(t, v, id)
+		} else if route.Name == "sites.apply" {
+			return // an apply with nothing to do writes nothing
 		}
 
 		a.check(t, recs, route, user, seen, r)

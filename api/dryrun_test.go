@@ -21,7 +21,8 @@ import (
 // tried has the bodies for dry runs, by route name, or by name and level. Each would change
 // something. Routes without a body are missing.
 var tried = map[string]string{
-	"sites.apply":      `{"site": "shop", "writes": [{"method": "POST", "path": "/organizations/acme/environments/", "body": {"name": "OfSite"}}]}`,
+	"sites.apply":      `{"site": "shop", "objects": [{"type": "organization"}, {"type": "environment", "name": "OfSite"}]}`,
+	"sites.compare":    `{"site": "shop", "objects": [{"type": "organization"}]}`,
 	"shares.add":       `{"setting": "settings/port", "with": "Dev/web1"}`,
 	"shares.remove":    `{"setting": "settings/port", "with": "Dev"}`,
 	"discovery.update": `{"autoAccept": ["10.1.0.0/16"]}`,
@@ -109,7 +110,7 @@ func siteForEveryWrite(t *testing.T, change ...func(*api.Config)) (s *site, rout
 	seeded["member"] = "leaver"
 	s.user("leaver", "users", "acme")
 	for _, r := range spec.Routes() {
-		if !r.Built() || slices.Contains([]string{"host.preview", "applications.convert"}, r.Name) ||
+		if !r.Built() || slices.Contains([]string{"host.preview", "applications.convert", "sites.compare"}, r.Name) ||
 			(r.Method == spec.GET && !strings.Contains(r.Name, ".link.") && r.Name != "links.show") {
 			continue
 		}

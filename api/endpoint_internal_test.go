@@ -78,7 +78,8 @@ func TestQueryParametersOfHandlersAreDeclared(t *testing.T) {
 
 // UndeclaredSecret returns a secret in the response of an endpoint that declares none; "" if there is none.
 func UndeclaredSecret(route string, doc []byte) string {
-	rest := afterSecret(doc)
+	// The differences of a site show a secret parameter with a mask.
+	rest := afterSecret(bytes.ReplaceAll(doc, []byte(`"secret":true},"value":"********"`), nil))
 	if rest == nil || endpoints()[route].secrets != noSecrets {
 		return ""
 	}

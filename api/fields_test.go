@@ -21,7 +21,7 @@ func TestFieldsOfEveryWrite(t *testing.T) {
 func (w *hostileSite) tryFields(t *testing.T) {
 	statuses := map[int]int{}
 	mutants := 0
-	untried := []string{"host.preview", "applications.convert"} // they store nothing
+	untried := []string{"host.preview", "applications.convert", "sites.compare"} // they store nothing
 	for i, r := range spec.Routes() {
 		if !r.Built() || takes(r) != "object" || strings.HasPrefix(r.Name, "cluster.") || slices.Contains(untried, r.Name) {
 			continue

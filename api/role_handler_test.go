@@ -35,7 +35,7 @@ func documentedGroups() map[string]string {
 // longest matching name takes precedence.
 func documentedWrites() map[string]string {
 	return map[string]string{
-		"view": "host.preview applications.convert",
+		"view": "host.preview applications.convert sites.compare",
 		"edit": `settings.* hostgroups.* environments.* hosts.* roles.* applications.* files.* parameters.* trees.*
 			thumb.* platforms.* distributions.* purchased.* inventory.designs.* host.applications.* host.platform.*
 			host.distribution.* sites.apply promotion.start tracks.* revisions.revert`,

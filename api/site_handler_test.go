@@ -2,8 +2,13 @@ package api_test
 
 import (
 	"encoding/json"
+	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // The writes of a site have the limits of their own routes, and one that is refused undoes all.
@@ -12,41 +17,33 @@ func TestWritesOfASiteStayWithinOrganizationAndRights(t *testing.T) {
 	s := newSite(t).seed()
 	s.user("uwe", "users", "acme")
 	s.play([]exchange{{"POST", "/organizations/", `{"name": "other"}`, 201, ""}})
-	writes := func(second string) string {
-		return `{"site": "s", "writes": [{"method": "POST", "path": "/organizations/acme/environments/", "body": {"name": "New"}}, {` + second + `}]}`
-	}
-	const elsewhere = "a site only creates, updates and deletes objects of its organization"
-	for _, c := range []struct {
-		write  string
-		status int
-		says   string
-	}{
-		{`"method": "POST", "path": "/organizations/other/environments/", "body": {"name": "E"}`, 400, elsewhere},
-		{`"method": "DELETE", "path": "/organizations/acme"`, 400, elsewhere},
-		{`"method": "POST", "path": "/organizations/acme/applicationkeys/", "body": {"name": "k"}`, 400, elsewhere},
-		{`"method": "POST", "path": "/organizations/acme/_apply", "body": {"site": "s"}`, 400, elsewhere},
-		{`"method": "GET", "path": "/organizations/acme"`, 400, "specify a method that writes"},
-		{`"method": "PUT", "path": "/organizations/acme/environments/Dev?dry_run=true", "body": {}`,
-			400, "the query may have only"},
-		{`"method": "PUT", "path": "/organizations/acme/environments/Dev", "body": {}, "ifMatch": "\"1-0\""`,
-			412, "writes[1]: If-Match"},
-		{`"method": "PUT", "path": "/organizations/acme/environments/None", "body": {}, "title": "line 7"`,
-			404, "line 7: there is no environment"},
-	} {
-		s.play([]exchange{{"POST", inAcme + "/_apply", writes(c.write), c.status, c.says}})
+	declare := func(organization, last string) string {
+		return `{"site": "s", "objects": [{"type": "organization", "document": ` + organization + `},
+			{"type": "environment", "name": "New", "document": {"waves": {"batch": "2"}}}, {` + last + `}]}`
 	}
 
-	if a := s.act("uwe", "POST", inAcme+"/_apply",
-		writes(`"method": "PUT", "path": "/organizations/acme", "body": {"description": "x"}`)); a.status != 403 ||
-		!strings.Contains(a.body, "writes[1]") {
+	for object, says := range map[string]string{
+		`"type": "organization", "name": "other"`:                                                           "omit the organization's name",
+		`"type": "environment", "name": "../other/environments/E"`:                                          "list its owner first",
+		`"type": "applicationkey", "name": "k"`:                                                             "no objects of this type",
+		`"type": "environment", "name": "New"`:                                                              "listed twice",
+		`"type": "host", "name": "New/h", "document": {"environment": "Dev"}`:                               "cannot set",
+		`"type": "host", "name": "New/h", "document": {"lables": {}}`:                                       "lables",
+		`"type": "role", "name": "r", "machine": true`:                                                      "does not apply",
+		`"type": "application", "name": "a", "trees": {"t": [{"path": "../x", "mode": 493}]}`:               "inside the tree",
+		`"type": "role", "name": "r", "document": {"q": "*", "applications": ["none"]}, "source": "line 7"`: "line 7: role r: ",
+	} {
+		s.play([]exchange{{"POST", siteApply, declare("{}", object), 400, says}})
+	}
+
+	const host = `"type": "host", "name": "New/h"`
+	if a := s.act("uwe", "POST", siteApply, declare(`{"description": "x"}`, host)); a.status != 403 {
 		t.Errorf("a user has changed the organization: %d %s", a.status, a.body)
 	}
 
 	s.play([]exchange{
 		{"GET", inAcme + "/environments/New", "", 404, ""},
-		{"POST", inAcme + "/_apply",
-			writes(`"method": "PUT", "path": "/organizations/acme/environments/New", "body": {"waves": {"batch": "2"}}`),
-			200, `"objects":["`},
+		{"POST", siteApply, declare("{}", host), 200, `"objects":["`},
 		{"GET", inAcme + "/environments/New", "", 200, `"waves":{"batch":"2"}`},
 		{"PUT", inAcme + "/environments/New", `{"waves": {"canary": "web1"}}`, 400, "a canary cannot be the default"},
 		{"GET", inAcme + "/sites/", "", 200, `"name":"s"`},
@@ -75,7 +72,7 @@ func TestSlowerOfTwoAppliesIsRefused(t *testing.T) {
 	})
 }
 
-// A site prunes what it owns, so a claim must not reach further than the caller's own permissions.
+// A site deletes what it owns, so a claim must not reach further than the caller's own permissions.
 func TestSiteClaimsOnlyWhatCallerMayChange(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
@@ -93,10 +90,63 @@ func TestSiteClaimsOnlyWhatCallerMayChange(t *testing.T) {
 	app := idOf(s.raw("GET", inAcme+"/applications/web", ""))
 	org := idOf(s.raw("GET", inAcme, ""))
 	foreign := idOf(s.raw("POST", "/organizations/other/applications/", `{"name": "web"}`))
-	a := s.act("otto", "POST", inAcme+"/_apply", `{"site": "s", "writes": [], "claims": [
-		{"type": "application", "id": "`+app+`"}, {"type": "organization", "id": "`+org+`"},
-		{"type": "application", "id": "`+org+`"}, {"type": "application", "id": "`+foreign+`"}, {"type": "x", "id": "y"}]}`)
+	a := s.act("otto", "POST", siteApply, `{"site": "s", "exported": ["`+org+`", "`+foreign+`", "y"], "writes": [
+		{"method": "GET", "path": "`+inAcme+`/applications/web"}]}`)
 	if !strings.Contains(a.body, `"objects":["`+app+`"]`) {
 		t.Errorf("the site owns more or less than the application: %d %s", a.status, a.body)
 	}
+}
+
+func TestApplyWithNothingToDoWritesNothing(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	s.play([]exchange{{"POST", siteApply, tried["sites.apply"], 200, ""}})
+
+	before := s.db.Local().Index()
+	a := s.raw("POST", siteApply, tried["sites.apply"], spec.HeaderIdempotencyKey, "the-second-apply")
+	if a.status != 200 || s.db.Local().Index() != before {
+		t.Errorf("the second apply has failed or written: %d %s", a.status, a.body)
+	}
+}
+
+func TestComparisonConfirmsNoGuess(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	s.user("eve", model.GroupAuthors, "acme")
+	s.user("rita", model.GroupReadonly, "acme")
+	declare := func(value string) string {
+		return `{"site": "s", "objects": [{"type": "organization", "document": {"settings": [
+			{"key": "whole", "value": "` + value + `", "schema": {"secret": true}},
+			{"key": "part", "value": {"pw": "` + value + `"}, "schema": {"properties": {"pw": {"secret": true}}}}]}}]}`
+	}
+
+	s.play([]exchange{{"POST", siteApply, declare("hunter2"), 200, ""}, {"POST", "/organizations/", `{"name": "other"}`, 201, ""}})
+	planID := regexp.MustCompile(`"(id|requestId)":"\w+"`)
+	for _, who := range []string{"eve", "rita"} {
+		for _, path := range []string{inAcme + "/_compare", siteApply + "?dry_run=true"} {
+			right := planID.ReplaceAllString(s.act(who, "POST", path, declare("hunter2")).body, "")
+			wrong := planID.ReplaceAllString(s.act(who, "POST", path, declare("hunter3")).body, "")
+			if right != wrong || strings.Contains(right, "hunter") {
+				t.Errorf("%s receives from %s\n%s\nand\n%s", who, path, right, wrong)
+			}
+		}
+	}
+
+	// The organization stores rendered files next to templates.
+	s.update(func(tx *state.Tx) error {
+		_, err := state.PutContent(tx, s.orgID("acme"), []byte("password hunter2"))
+		return err
+	})
+
+	withFile := func(content string) string {
+		return `{"site": "t", "objects": [{"type": "organization"},
+			{"type": "application", "name": "web", "files": {"files/site.conf": "` + state.Digest([]byte(content)) + `"}}]}`
+	}
+
+	s.play([]exchange{
+		{"POST", inAcme + "/_compare", withFile("listen ${port};\n"), 200, `"differences"`},
+		{"POST", "/organizations/other/_compare", withFile("listen ${port};\n"), 200, `"missing"`},
+		{"POST", inAcme + "/_compare", withFile("password hunter2"), 200, `"missing"`},
+		{"POST", siteApply, withFile("password hunter2"), 409, "lacks the content"},
+	})
 }

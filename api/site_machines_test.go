@@ -1,7 +1,6 @@
 package api_test
 
 import (
-	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -63,7 +62,7 @@ func TestMachinesOfASiteNeedPermissionAndApproval(t *testing.T) {
 	g.user("eve", model.GroupAuthors, "acme")
 
 	for _, writes := range []string{siteWrites(provisionVM), siteWrites(destroyVM, deleteVM)} {
-		g.ask("eve", "POST", siteApply, writes, 403, "writes[0]")
+		g.ask("eve", "POST", siteApply, writes, 403, "machine Dev/vm")
 		request := g.store("ann", "POST", siteApply, writes, "must approve")
 		if state.Any[model.MachineWork](g.db.Local(), model.OpenMachineWork) {
 			t.Fatal("a driver has work before the approval")
@@ -92,14 +91,20 @@ func TestSiteDestroysOnlyThePlannedMachineThatItOwns(t *testing.T) {
 	g.ask("ann", "PUT", siteVM+"/instance/_forget", "", 202, "")
 	g.ask("ann", "POST", siteVM+"/instance/", "{}", 201, "")
 	g.confirmMachines()
-	g.ask("ann", "POST", siteApply, siteWrites(destroyVM), 409, "does not own the machine of Dev/vm")
+	expectSpared := func() {
+		t.Helper()
+		g.ask("ann", "POST", siteApply+"?dry_run=true", siteWrites(destroyVM), 200, "nothing is destroyed")
+		g.ask("ann", "POST", siteApply, siteWrites(destroyVM), 200, "")
+		if state.Any[model.MachineWork](g.db.Local(), model.OpenMachineWork) {
+			t.Fatal("the site destroys a machine that it does not own")
+		}
+	}
 
-	var host model.Host
-	g.Must(json.Unmarshal([]byte(g.ask("ann", "GET", siteVM, "", 200, "").body), &host))
-	claim := `{"site": "s", "writes": [], "claims": [{"type": "instance", "id": "` + host.UUID + `"}]}`
+	expectSpared()
+	claim := siteWrites(provisionVM)
 	g.user("eve", model.GroupAuthors, "acme")
 	g.ask("eve", "POST", siteApply, claim, 200, "")
-	g.ask("ann", "POST", siteApply, siteWrites(destroyVM), 409, "does not own")
+	expectSpared()
 
 	g.ask("ann", "POST", siteApply, claim, 200, "")
 	g.ask("ann", "POST", siteApply+"?plan="+plan.ID, siteWrites(destroyVM), 409, "the plan has changed")
@@ -127,8 +132,8 @@ func TestNewMachineOfASiteWaitsForItsWaves(t *testing.T) {
 
 func TestRolloutOfASiteSkipsTheHostThatItDeletes(t *testing.T) {
 	g := newMachineSite(t, 1, `{}`)
-	withApp := strings.Replace(createVM, `"name"`, `"applications": ["web"], "name"`, 1)
-	g.ask("ann", "POST", siteApply, siteWrites(withApp, provisionVM), 200, "")
+	install := `{"method": "POST", "path": "` + siteVM + `/applications/", "body": {"application": "web"}}`
+	g.ask("ann", "POST", siteApply, siteWrites(createVM, install, provisionVM), 200, "")
 	g.confirmMachines()
 
 	setPort := `{"method": "PUT", "path": "` + portOf + `", "body": ` + port("81") + `}`

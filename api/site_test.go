@@ -198,6 +198,7 @@ func (a answer) errors(t testing.TB) string {
 // raw sends a request, as admin unless the headers say otherwise.
 func (s *site) raw(method, path, body string, headers ...string) answer {
 	s.t.Helper()
+	body = coretest.DeclareSite(s.db.Local(), path, body)
 	req, err := http.NewRequestWithContext(s.t.Context(), method, s.url+path, strings.NewReader(body))
 	if err != nil {
 		s.t.Fatalf("make a request: %v", err)

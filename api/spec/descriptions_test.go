@@ -57,7 +57,7 @@ func TestDescriptionsAreInSync(t *testing.T) {
 func readDescriptions(t *testing.T) map[string]spec.TypeDescription {
 	t.Helper()
 	all := map[string]spec.TypeDescription{}
-	for _, dir := range []string{".", "../../fsm/model"} {
+	for _, dir := range []string{".", "../../fsm/model", "../../internal/resourcetype"} {
 		files, _ := filepath.Glob(dir + "/*.go")
 		for _, name := range slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
 			file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments)

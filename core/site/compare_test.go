@@ -1,6 +1,7 @@
 package site
 
 import (
+	"encoding/json"
 	"strings"
 	"testing"
 
@@ -184,4 +185,31 @@ func TestEntriesAreComparedExactly(t *testing.T) {
 			t.Errorf("%s: matches is not %t", fields, want)
 		}
 	}
+}
+
+// Any objects are either refused, or can be compared and turned into operations.
+func FuzzDecodeRequest(f *testing.F) {
+	f.Add(`[{"type":"organization","document":{"settings":[{"key":"a","value":1}]}},{"type":"environment","name":"E"},
+		{"type":"host","name":"E/h","machine":true},{"type":"platformcontext","name":"E/h/p"}]`)
+	f.Add(`[{"type":"organization"},{"type":"application","name":"a","renamedFrom":"b","document":{"files":[null]},
+		"trees":{"t":[{"path":"a/b","link":".."}]}}]`)
+	f.Fuzz(func(t *testing.T, text string) {
+		var req model.SiteRequest
+		if json.Unmarshal([]byte(text), &req.Objects) != nil {
+			t.Skip("no objects")
+		}
+
+		local, _, err := decodeRequest("acme", req)
+		if err != nil {
+			t.Skip("refused")
+		}
+
+		_, _ = fillContents(local.Objects, Contents{}, nil)
+		for _, server := range []*Tree{{}, local} {
+			c := &Comparison{}
+			c.compare(local, server.withRenames(local))
+			c.Operations()
+			c.describe(nil)
+		}
+	})
 }

@@ -20,7 +20,7 @@ func TestSchemaAcceptsTheExampleAndRefusesAMisspeltKey(t *testing.T) {
 		"applications/basics.yaml": "application",
 		"applications/proxy.yaml":  "application",
 	} {
-		text, err := os.ReadFile(filepath.Join("..", "..", "..", "examples", file))
+		text, err := os.ReadFile(filepath.Join("..", "..", "examples", file))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +45,7 @@ func TestSchemaAcceptsTheLibraryAndAllExampleApplications(t *testing.T) {
 	schema := compileSchema(t, "application")
 	var files []string
 	for _, pattern := range []string{"library/applications", "examples/applications", "examples/*/applications"} {
-		found, _ := filepath.Glob(filepath.Join("..", "..", "..", pattern, "*.yaml"))
+		found, _ := filepath.Glob(filepath.Join("..", "..", pattern, "*.yaml"))
 		if len(found) == 0 {
 			t.Fatalf("there are no applications in %s", pattern)
 		}
@@ -148,7 +148,7 @@ func FuzzReadSite(f *testing.F) {
 			return
 		}
 
-		if got := CompareSite(tree, tree, Owners{}).Differences; len(got) > 0 {
+		if got := Compare(tree, tree); len(got) > 0 {
 			t.Fatalf("a site differs from itself: %+v", got)
 		}
 	})

@@ -6,13 +6,17 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"testing/fstest"
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
+	siteformat "github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/poll"
@@ -28,6 +32,7 @@ const (
 	rowFleetOthers = "99th percentile of other requests during planning, ms"
 	rowFleetHeld   = "The leader's CPU time while another rollout is open, s"
 	rowFleetMemory = "The leader's live memory while another rollout is open, MB"
+	rowFleetSite   = "Time to plan an unchanged site, s"
 )
 
 // planningSection measures a write that affects many hosts. The cluster has three processes; the hosts have no
@@ -38,6 +43,7 @@ func planningSection() section {
 		baseline: "Before",
 		run:      runPlanning,
 		rows: []expectedRow{
+			{rowFleetSite, report.AtMost(2)},
 			{rowFleetAnswer, report.AtMost(50)},
 			{rowFleetCPU, report.AtMost(30)},
 			{rowFleetOthers, report.AtMost(2)},
@@ -87,6 +93,10 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 	defer func() { err = errors.Join(err, f.seed.Close()) }()
 
 	r.log("made %d hosts in %s", hosts, time.Since(start).Round(time.Second))
+	if err := f.measureSitePlan(ctx, r); err != nil {
+		return fmt.Errorf("planning a site: %w", err)
+	}
+
 	var answers, cpus, before, during, memory []float64
 	for i := range pick(r, 3, 1) {
 		m, err := f.round(ctx, 11+2*i)
@@ -108,6 +118,49 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 	r.add(report.Against(rowFleetCPU, report.Median(cpus), report.AtMost(30)))
 	r.add(report.Compare(rowFleetOthers, during, before, report.AtMost(2)))
 	return f.measureWithOpenRollout(ctx, r, cpus, memory)
+}
+
+// measureSitePlan applies a site that declares the fleet's applications and environment. It then reports the time for
+// the requests with which "muster plan" finds that site unchanged.
+func (f *fleet) measureSitePlan(ctx context.Context, r *run) error {
+	if err := f.reset(ctx); err != nil {
+		return err
+	}
+
+	text := fmt.Sprintf("site: bench\nlibrary: [%s]\nenvironments: {%s: {settings: {unused: 1}}}\n",
+		strings.Join(fleetApps(), ", "), fleetEnv)
+	dir := filepath.Join(r.dir, "declared")
+	if err := os.CopyFS(dir, fstest.MapFS{siteformat.SiteFile: {Data: []byte(text)}}); err != nil {
+		return err
+	}
+
+	tree, err := siteformat.ReadSite(dir, siteformat.SiteOptions{})
+	if err != nil {
+		return err
+	}
+
+	cl := f.clients[0]
+	req := model.SiteRequest{Site: tree.Site, Objects: tree.Encode(siteformat.Contents{})}
+	if _, err := cl.ApplySite(ctx, fleetOrg, req); err != nil {
+		return err
+	}
+
+	if err := f.planned(ctx); err != nil {
+		return err
+	}
+
+	start := time.Now()
+	if _, err := cl.CompareSite(ctx, fleetOrg, req); err != nil {
+		return err
+	}
+
+	_, err = cl.DryRun().ApplySite(ctx, fleetOrg, req)
+	if tried, ok := errors.AsType[*client.PlanError](err); !ok || tried.Plan.Site.HasWrites {
+		return fmt.Errorf("the site is not unchanged: %w", err)
+	}
+
+	r.add(report.Against(rowFleetSite, time.Since(start).Seconds(), report.AtMost(2)))
+	return nil
 }
 
 // measureWithOpenRollout reports the cost of planning while a rollout holds back another setting from all hosts.

@@ -4,7 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // The sizes of the two fleets whose costs are compared.
@@ -89,13 +91,11 @@ func operationsOnAllHosts() []operation {
 	}
 
 	apply := func(s *server, value string) string {
-		write := model.SiteWrite{
-			Method:  "POST",
-			Path:    org + "/applications/web/files/site.conf/content",
-			Content: []byte("listen ${port}; server_name ${_host.name}; root /srv/" + value + ";\n"),
-		}
-
-		return deliver(s, "POST", org+"/_apply", object{"site": "shop", "writes": []model.SiteWrite{write}})
+		content := []byte("listen ${port}; server_name ${_host.name}; root /srv/" + value + ";\n")
+		web := model.SiteObject{Type: "application", Name: "web", Document: []byte(coretest.NginxApp)}
+		web.Files = map[string]string{"files/site.conf": state.Digest(content)}
+		return deliver(s, "POST", org+"/_apply",
+			model.SiteRequest{Site: "shop", Objects: []model.SiteObject{{Type: "organization"}, web}, Contents: [][]byte{content}})
 	}
 
 	runCommand := func(s *server, _ string) string {

@@ -53,7 +53,7 @@ func TestExampleSiteServesItsPageFromAVirtualMachine(t *testing.T) {
 	t.Log(r.sh("muster apply site --yes || { "+showInstallation+"; false; }", "Prod/web1  machine created"))
 	r.sh(`curl -fsS "http://$(virsh -c qemu:///system net-dhcp-leases default | grep -o '192[0-9.]*')/"`,
 		"Hello from web1")
-	r.sh("muster apply site --prune --detailed-exitcode", "no changes to apply")
+	r.sh("muster apply site --detailed-exitcode", "no changes to apply")
 }
 
 // newDebianRig returns a rig in which the host web1 has the flavor debian and a mirror without the files that match

@@ -29,13 +29,14 @@ func TestExampleSiteTakesAnEmptyHypervisorToAPage(t *testing.T) {
 	r.write("site/muster.yaml", site)
 	t.Log(r.sh("muster apply site --yes", "Prod/web1  machine created"))
 	r.sh(`curl -fsS "http://$(virsh -c lxc:///system net-dhcp-leases default | grep -o '192[0-9.]*')/"`, "Hello from web1")
-	r.sh("muster apply site --prune --detailed-exitcode", "no changes to apply")
+	r.sh("muster apply site --detailed-exitcode", "no changes to apply")
 
 	withoutHosts, _, _ := strings.Cut(site, "\nhosts:")
 	r.write("site/muster.yaml", withoutHosts)
-	r.sh("muster apply site --yes; ! muster apply site --prune && virsh -c lxc:///system domstate web1",
-		"This destroys the machine of Prod/web1.", "running")
-	r.sh(`muster apply site --prune --yes; [ -z "$(virsh -c lxc:///system list --all --name)$(muster host list -o name)" ]`)
+	r.sh("muster apply site --yes || [ $? = 4 ] && virsh -c lxc:///system domstate web1",
+		"apply again with --destroy 'Prod/web1'", "running")
+	r.sh(`muster apply site --destroy web1 --yes
+[ -z "$(virsh -c lxc:///system list --all --name)$(muster host list -o name)" ]`)
 }
 
 func TestEC2MachineOfASiteSurvivesARefusedDestruction(t *testing.T) {
@@ -68,10 +69,10 @@ distributions: {cloud: {flavor: cloud-init, settings: {image: ` + moto.Image + `
 	r.sh("! muster machine destroy web1 --yes", "was not destroyed")
 	r.sh("! muster machine provision web1", "is not destroyed yet")
 	r.write("site/muster.yaml", site)
-	r.sh("! muster apply site --prune --yes", "the machine of Dev/web1 was not destroyed")
+	r.sh("! muster apply site --destroy web1 --yes", "the machine of Dev/web1 was not destroyed")
 	r.sh("muster host show web1 -o wide; muster machine show web1", "READY", "could not be destroyed", "Up")
 
 	protect("false")
-	r.sh("muster apply site --prune --yes; ! muster host show web1", "its machine was destroyed")
+	r.sh("muster apply site --destroy web1 --yes; ! muster host show web1", "its machine was destroyed")
 	r.wantNothingLeft(1)
 }

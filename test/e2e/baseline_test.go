@@ -60,7 +60,7 @@ func TestOfflineAgentCatchesUpFromWhatItWasLastSent(t *testing.T) {
 	// While the host has neither application, one is deleted, and the setting of the other changes.
 	apply("--detach", "v1", "motd")
 	delete(files, "applications/old.yaml")
-	apply("--detach --prune", "v2", "motd")
+	apply("--detach", "v2", "motd")
 	files["applications/motd.yaml"] = "files: [{path: /motd, content: second}]"
 	apply("--detach", "v2", "motd, web")
 

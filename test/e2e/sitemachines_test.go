@@ -64,32 +64,33 @@ hosts:`
 	}
 
 	try(true, "machine reboot Prod/web1 --yes", "its services were not checked")
-	try(true, "apply SITE --prune --detailed-exitcode", "no changes to apply")
+	try(true, "apply SITE --detailed-exitcode", "no changes to apply")
 	try(true, "plan SITE --detailed-exitcode", "no differences")
 	try(true, "platform show kvm --download libvirt.domain.fmt", "<domain")
 
-	// The site never destroys this machine, and destroys its own only with --prune and a confirmation.
+	// The site never destroys this machine, and destroys its own only with --destroy.
 	try(true, "machine provision Prod/web3", "enroll      done in")
 	declare(shared, host("web1", "true"))
-	try(true, "apply SITE --yes", "the machine of host web2 of environment Prod is no longer in the site")
-	_, planID, _ = strings.Cut(try(true, "plan SITE", "- machine Prod/web2"), "--plan ")
-	for _, flags := range []string{"", "--plan " + planID} {
-		try(false, "apply SITE --prune "+flags, "This destroys the machine of Prod/web2.")
+	try(true, "plan SITE", "Left alone:", "pass --destroy 'Prod/web2'", "host Prod/web3 has a machine")
+	for _, flags := range []string{"", "--destroy web3"} {
+		try(false, "apply SITE --yes "+flags, "apply again with --destroy 'Prod/web2'")
 	}
 
+	_, planID, _ = strings.Cut(try(true, "plan SITE --destroy web2", "- machine Prod/web2"), "--plan ")
+	try(false, "apply SITE --plan "+planID, "the plan has changed")
+
 	try(true, "machine lock Prod/web2")
-	try(false, "apply SITE --prune --yes", "locked")
+	try(false, "apply SITE --destroy web2 --yes", "locked")
 	try(true, "machine unlock Prod/web2")
 	expectPages(3)
-	try(true, "apply SITE --prune --yes --plan "+planID,
-		"Prod/web2  its machine was destroyed", "host Prod/web3 has a machine")
+	try(true, "apply SITE --destroy Prod/web2 --plan "+planID, "Prod/web2  its machine was destroyed")
 	try(false, "host show Prod/web2")
 	expectPages(2)
 
 	// The platform can only be deleted after its last machine.
 	try(true, "host retire Prod/web3 --destroy --yes")
 	declare()
-	try(true, "apply SITE --prune --yes", "Prod/web1  its machine was destroyed", "platform kvm deleted")
+	try(true, "apply SITE --destroy web1 --yes", "Prod/web1  its machine was destroyed", "platform kvm deleted")
 	try(true, "plan SITE --detailed-exitcode")
 	expectPages(0)
 
@@ -102,5 +103,5 @@ hosts:`
 	})
 
 	declare(free)
-	try(true, "apply SITE --prune --yes", "leave it running", "Prod/db1  its machine was only forgotten")
+	try(true, "apply SITE --destroy db1 --yes", "leave it running", "Prod/db1  its machine was only forgotten")
 }

@@ -86,7 +86,7 @@ func (w *week) enroll(name string) {
 // apply writes muster.yaml and applies the site.
 func (w *week) apply(settings, role string, flags ...string) (string, error) {
 	w.local("week/muster.yaml", fmt.Sprintf(weekSite, settings, role))
-	return w.tryMuster(append([]string{"apply", "week", "--prune", "--yes"}, flags...)...)
+	return w.tryMuster(append([]string{"apply", "week", "--yes"}, flags...)...)
 }
 
 func (w *week) mustApply(settings, role string, flags ...string) {

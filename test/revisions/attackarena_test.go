@@ -197,6 +197,7 @@ func (w *arena) deliver(m *machine, item string) {
 // attempt sends a request as the attacker. route names it in the statistics of writes, or is "".
 func (w *arena) attempt(route string, r request, headers ...string) response {
 	content, contentType := encodeBody(r.body)
+	content = coretest.DeclareSite(w.db.Local(), r.path, content)
 	req := httptest.NewRequestWithContext(w.t.Context(), r.method, "/api"+r.path, strings.NewReader(content))
 	req.Header.Set("Content-Type", contentType)
 	for i := 0; i < len(headers); i += 2 {

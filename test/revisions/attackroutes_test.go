@@ -345,7 +345,7 @@ func bodyGenerators() map[string]func(*dice) any {
 		"Role": (*dice).roleBody, "Platform": (*dice).platformBody, "Job": (*dice).jobBody,
 		"Workflow":      (*dice).workflowBody,
 		"Orchestration": (*dice).orchestrationBody, "ActionRequest": (*dice).actionBody,
-		"HostAction": (*dice).hostActionBody, "SiteWrites": (*dice).siteBody, "Preview": (*dice).previewBody,
+		"HostAction": (*dice).hostActionBody, "SiteRequest": (*dice).siteBody, "Preview": (*dice).previewBody,
 		"EnrollTokenRequest": (*dice).tokenBody, "ApplicationKey": (*dice).keyBody, "Webhook": (*dice).webhookBody,
 		"Share":           (*dice).shareBody,
 		"ApplicationYAML": func(*dice) any { return object{"name": "new1", "yaml": "packages: [evil]"} },

@@ -19,6 +19,7 @@ import (
 	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
@@ -196,6 +197,7 @@ func encodeBody(body any) (content, contentType string) {
 func (c *cluster) send(method, path string, body any, headers ...string) response {
 	c.t.Helper()
 	content, contentType := encodeBody(body)
+	content = coretest.DeclareSite(c.db.Local(), path, content)
 	req, err := http.NewRequestWithContext(c.t.Context(), method, "http://muster/api"+path, strings.NewReader(content))
 	c.must(err)
 	req.RemoteAddr = "192.0.2.1:1234"

@@ -51,7 +51,7 @@ func TestParameterThatExistsOnlyDuringASiteCannotReplaceTheMarkOfASecret(t *test
 	)
 	s.expectHidden("dana", attack, apiToken)
 	s.expectHidden("dana", request{"GET", prod + "/settings/api_token", nil}, apiToken)
-	s.expectRefusal("dana", attack, http.StatusBadRequest, "is secret")
+	s.expectRefusal("dana", attack, http.StatusConflict, "masked secrets")
 }
 
 func TestRestoredSettingIsAsSecretAsItWas(t *testing.T) {
@@ -256,23 +256,22 @@ func TestSiteOwnsOnlyWhatItsAuthorCouldDelete(t *testing.T) {
 	s := newTeam(t)
 	s.do(setSecret(prod, "api_token", apiToken))
 	s.do(set(staging, "mine", "yes"))
+	s.do(set(prod, "theirs", "yes"))
 
-	claim := site()
-	claim.body.(object)["claims"] = []model.SiteClaim{
-		{Type: "environment", ID: get[model.Environment](s.cluster, prod).UUID, Setting: "api_token"},
-		{Type: "environment", ID: get[model.Environment](s.cluster, staging).UUID, Setting: "mine"},
-		{Type: "host", ID: get[model.Host](s.cluster, s.p1.path()).UUID},
-	}
+	claims := []request{{"GET", prod + "/settings/theirs", nil}, {"GET", staging + "/settings/mine", nil}, {"GET", s.p1.path(), nil}}
+	exported := []string{get[model.Setting](s.cluster, prod+"/settings/api_token").UUID}
+	claim := site(claims...)
+	claim.body.(object)["exported"] = exported
 	s.doAs("dana", claim)
 
 	// An approval doesn't cover claims, which its reviewer doesn't see.
-	held := site(setTemplate("motd", "M2"))
-	held.body.(object)["claims"] = claim.body.(object)["claims"]
+	held := site(append(claims, setTemplate("motd", "M2"))...)
+	held.body.(object)["exported"] = exported
 	s.approve("admin", s.propose("dana", held))
 
-	// The next apply with --prune deletes whatever the site owns and doesn't declare.
+	// The next apply deletes whatever the site owns and doesn't declare.
 	for path, want := range map[string]string{
-		prod + "/settings/api_token": "", s.p1.path(): "", staging + "/settings/mine": "shop",
+		prod + "/settings/api_token": "", prod + "/settings/theirs": "", s.p1.path(): "", staging + "/settings/mine": "shop",
 	} {
 		if got := get[struct{ Site string }](s.cluster, path).Site; got != want {
 			t.Errorf("the site %q owns %s, want %q", got, path, want)

@@ -340,7 +340,8 @@ func TestAfterIsValidatedAndFollowsARename(t *testing.T) {
 		}
 	}
 
-	s.do(site(setAfter("web", "base"), request{"PUT", rolePath("base"), object{"name": "all"}}))
+	s.do(setAfter("web", "base"))
+	s.do(request{"PUT", rolePath("base"), object{"name": "all"}})
 	if got := get[model.Role](s.cluster, rolePath("web")).After; !slices.Equal(got, []string{"all"}) {
 		t.Errorf("web comes after %q, want all", got)
 	}

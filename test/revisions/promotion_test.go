@@ -341,7 +341,7 @@ func TestMergedHotfixThatCreatesAnApplicationChangesNoHost(t *testing.T) {
 		t.Fatalf("the latest state has the application of the hotfix: %d %s", got.status, got.body)
 	}
 
-	if got := s.send("GET", org+"/applications/lb", nil, spec.HeaderTrack, "Prod"); !got.isSuccess() {
+	if got := s.try(hotfix("Prod", setTemplate("lb", "L2")).with("dry_run=true")); !strings.Contains(got.body, `"L1"`) {
 		t.Fatalf("Prod lacks the application of the hotfix: %d %s", got.status, got.body)
 	}
 
@@ -707,7 +707,7 @@ func TestPromotionShowsNoSecretToAReader(t *testing.T) {
 		}
 	}
 
-	if got := s.send("GET", org+"/settings/v", nil, spec.HeaderTrack, "Prod"); got.status != http.StatusForbidden {
+	if got := s.send("POST", org+"/_compare", hotfix("Prod", set(org, "v", "guess")).body); got.status != http.StatusForbidden {
 		t.Errorf("a reader reads the track of Prod: %d %s", got.status, got.body)
 	}
 

@@ -1,9 +1,11 @@
 package revisions
 
 import (
+	"encoding/json"
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -132,15 +134,15 @@ func action(selector, name string, arguments object) request {
 	return request{"POST", org + "/rollouts/_start", body}
 }
 
-// site returns the request that applies several requests in one transaction, as "muster apply" does.
+// site returns the request that applies a site with several edits. coretest.DeclareSite completes it when it is sent.
 func site(requests ...request) request {
-	var writes []model.SiteWrite
+	writes := []coretest.SiteEdit{}
 	for _, r := range requests {
-		write := model.SiteWrite{Method: r.method, Path: r.path}
+		write := coretest.SiteEdit{Method: r.method, Path: r.path}
 		if content, ok := r.body.(upload); ok {
 			write.Content = []byte(content)
 		} else if r.body != nil {
-			write.Body = model.ToJSON(r.body)
+			_ = json.Unmarshal(model.ToJSON(r.body), &write.Body) // it is an object
 		}
 
 		writes = append(writes, write)

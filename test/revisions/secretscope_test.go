@@ -350,9 +350,13 @@ func TestAuthorCannotMoveASecretDefaultUnderASharedKey(t *testing.T) {
 	s.doAs("dana", install(s.s1, "keys"))
 
 	const parameters = org + "/applications/keys/parameters/"
-	s.expectRefusal("dana", site(
-		request{"DELETE", parameters + "test", nil}, request{"PUT", parameters + "live", object{"key": "test"}},
-	), http.StatusForbidden, "is a shared secret")
+	s.expectRefusal("dana", request{"PUT", parameters + "test", object{"value": "other"}},
+		http.StatusForbidden, "is a shared secret")
+
+	// In a site, a mask stands for the stored default with the same key.
+	s.doAs("dana", site(request{"DELETE", parameters + "test", nil}, request{"PUT", parameters + "live", object{"key": "test"}}))
+	s.expectNever(stripeKey, s.s1)
+	s.expectFile("keys", "t", s.s1)
 }
 
 func TestMarkingAKeySecretNeedsApprovalWhereItWouldBeWithheld(t *testing.T) {

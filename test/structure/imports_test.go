@@ -112,8 +112,8 @@ func rules() []rule {
 			"api/answerfiles",
 		}, "client commands start no server"},
 		{[]string{"core/site"}, nil, []string{
-			"api/answerfiles", "api/archive", "api/client", "api/spec", "fsm", "core", "internal/freemarker", "library",
-		}, "a site is checked without a server"},
+			"api/answerfiles", "api/archive", "api/spec", "fsm", "core", "internal/freemarker", "library",
+		}, "a site consists of the API's documents, but knows neither its client nor its handlers"},
 		{[]string{"cmd/muster/internal/serve"}, nil, []string{
 			"api", "cluster", "deploy", "dispatch", "drivers", "agent", "fsm", "core", "internal", "library",
 		}, "a server needs no client commands"},

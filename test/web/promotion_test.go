@@ -23,14 +23,13 @@ func TestWaitingRevisionIsFoundFromTheOverviewAndPromoted(t *testing.T) {
 	p.See("Promoted from Canary")
 
 	setPort := func(port string) string {
-		return `{"method": "PUT", "path": "/organizations/Staged/settings/?no_delete=true",
-			"body": {"newOrUpdatedSettings": [{"key": "port", "value": ` + port + `}]}}`
+		return `{"type": "organization", "document": {"settings": [{"key": "port", "value": ` + port + `}]}}`
 	}
 
 	m.Do("POST", "{O}/_apply", `{"site": "shop", "hotfix": "Production", "commit": "`+strings.Repeat("b7a40c1d", 5)+
-		`", "message": "Move the port", "writes": [`+setPort("81")+`]}`)
+		`", "message": "Move the port", "before": [{"type": "organization"}], "objects": [`+setPort("81")+`]}`)
 	m.Do("POST", "{O}/_apply", `{"site": "shop", "commit": "`+strings.Repeat("9c1e2ab0", 5)+
-		`", "message": "Enable TLS", "writes": [`+setPort("8443")+`]}`)
+		`", "message": "Enable TLS", "objects": [`+setPort("8443")+`]}`)
 
 	p.Visit("{O}")
 	p.See("Waiting for promotion", "1 revision for Production")

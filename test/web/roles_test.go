@@ -56,11 +56,9 @@ func TestMachineGetsAndLosesApplicationWithLabelOfRole(t *testing.T) {
 func TestEditOfWhatASiteOwnsIsMarked(t *testing.T) {
 	t.Parallel()
 	s := lab.Organization(t, "Owned")
-	s.Do("POST", "{O}/_apply", `{"site": "shop", "writes": [
-		{"method": "POST", "path": "/organizations/Owned/applications/", "body": {"name": "web"}},
-		{"method": "POST", "path": "/organizations/Owned/roles/", "body": {"name": "front", "q": "*"}},
-		{"method": "PUT", "path": "/organizations/Owned/settings/?no_delete=true",
-			"body": {"newOrUpdatedSettings": [{"key": "port", "value": 80}]}}]}`)
+	s.Do("POST", "{O}/_apply", `{"site": "shop", "objects": [
+		{"type": "organization", "document": {"settings": [{"key": "port", "value": 80}]}},
+		{"type": "application", "name": "web"}, {"type": "role", "name": "front", "document": {"q": "*"}}]}`)
 	p := s.Open("{O}/applications/web")
 	p.See("Site shop")
 	p.Visit("{O}/settings?key=port")

@@ -1,7 +1,6 @@
 package orchestrate_test
 
 import (
-	"slices"
 	"testing"
 
 	"github.com/muster-hq/muster/core/change/delivery"
@@ -164,8 +163,8 @@ func TestClonesAndMoves(t *testing.T) {
 		}
 
 		other = e.ID
-		if doc := document.Environment(tx, e, lookup.Show{}); !slices.Equal(doc.Hosts, []string{"h1", "h1-clone"}) {
-			t.Errorf("hosts %v", doc.Hosts)
+		if hosts := lookup.Hosts(tx, w.Org, e.ID); len(hosts) != 2 || hosts[0].Name != "h1" || hosts[1].Name != "h1-clone" {
+			t.Errorf("hosts %s", model.ToJSON(hosts))
 		}
 
 		twin, err := lookup.HostByName(tx, w.Org, other, "h1")

@@ -34,6 +34,7 @@ func uncovered() map[string]string {
 		"rollouts.start":                    "needs hosts that match -q: TestSelectorBecomesAnAction",
 		"hosts.run":                         "muster run asks for it as rollouts.start",
 		"rollouts.live.show":                "needs a command that is running: TestCommandsShowBoundedOutputAndLeaveTheHostAlone",
+		"sites.compare":                     "needs a site directory: TestSiteIsOneRolloutWithOneChangePerHost",
 		"sites.apply":                       "needs a site directory: TestSiteIsOneRolloutWithOneChangePerHost",
 		"organizations.usage.list":          "for those who may not read /usage/: TestAdministratorOfAnOrganizationListsOnlyItsUsage",
 		"sites.list":                        "muster plan and muster apply ask for it",

@@ -161,14 +161,25 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 		Warn:     func([]string) { p.warned = true },
 	})
 
-	for _, tree := range []**site.Tree{&p.local, &p.server} {
-		if err == nil {
-			*tree, err = site.Fetch(t.Context(), p.cl, "acme", site.FetchOptions{Secrets: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	export, err := p.cl.ExportSite(t.Context(), "acme", client.WithUnmasked(true))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for i, o := range export.Objects {
+		if o.Unmasked != nil {
+			export.Objects[i].Document = o.Unmasked
 		}
 	}
 
-	if err != nil {
-		t.Fatal(err)
+	for _, tree := range []**site.Tree{&p.local, &p.server} {
+		if *tree, err = site.DecodeExport("acme", export); err != nil {
+			t.Fatal(err)
+		}
 	}
 
 	// A site has workflows in place of these types, so only an update can change them.

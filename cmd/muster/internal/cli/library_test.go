@@ -61,7 +61,7 @@ func TestSiteNamesApplicationsOfTheLibraryAndExportsThemSo(t *testing.T) {
 		t.Errorf("the export has %v, want only the edited copy and web", files)
 	}
 
-	e.ok("plan --detailed-exitcode " + dir)
+	e.ok("plan --take-over --detailed-exitcode " + dir)
 	e.file("site/applications/node-exporter.yaml", "format: 2\n")
 	e.prints("validate "+e.folder, exitUsage, "library.yaml:1", "keep one")
 }

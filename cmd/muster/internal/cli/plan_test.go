@@ -183,7 +183,7 @@ func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {
 		return " --api-key-file " + e.file(name, e.ok("api-key create "+name+" --group admin -o jsonpath={.token}"))
 	}
 	review := "plan -o markdown " + e.folder + keyFile("review")
-	merge := "apply " + e.folder + keyFile("merge") + " --prune --detach"
+	merge := "apply " + e.folder + keyFile("merge") + " --detach"
 	empty := planIn(t, e.ok(review))
 	e.ok(merge + empty)
 
@@ -201,7 +201,7 @@ func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {
 		t.Errorf("diff has%s, and apply has%s", plan, again)
 	}
 
-	e.expect(strings.Replace(merge, " --prune", "", 1)+plan, exitConflict, "another request")
+	e.expect(merge+" --only applications"+plan, exitConflict, "another request")
 
 	e.ok("setting set greeting own --host Dev/h01 --detach")
 	e.expect(merge+plan, exitConflict, "plan again")

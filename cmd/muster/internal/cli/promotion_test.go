@@ -140,8 +140,7 @@ func TestHotfixNeverOmitsADeletion(t *testing.T) {
 	// The site's record does not have the setting, because a hotfix has created it.
 	e.edit("muster.yaml", "{port: 443, greeting: hi}", "{port: 444}")
 	e.commit("Change the port and drop the greeting")
-	e.refuses(" --hotfix Alpha", exitConflict, "deletes setting greeting of environment Alpha")
-	e.ok(hotfix + " --prune")
+	e.ok(hotfix)
 	hosts.Settle()
 	hosts.ExpectFiles("h00", "hello v1 443", "hi v1 443", "hello v1 444")
 	e.expect(hotfix, exitDone, "Alpha has this hotfix already")
@@ -245,9 +244,9 @@ func TestPromoteFromIsExportedAndCanBeRemoved(t *testing.T) {
 	e, _, _ := stagedShop(t)
 	site := exported{e.shell, e.dir + "/exported"}
 	e.ok("export " + site.folder)
-	e.ok("plan --detailed-exitcode " + site.folder)
+	e.ok("plan --take-over --detailed-exitcode " + site.folder)
 	site.edit("muster.yaml", "promoteFrom: Dev", "description: direct")
-	e.expect("plan --detailed-exitcode "+site.folder, exitDifferences, "")
+	e.expect("plan --take-over --detailed-exitcode "+site.folder, exitDifferences, "")
 
 	e.ok("export " + e.dir + "/layout")
 	e.ok("apply --detach --org copy " + e.dir + "/layout")

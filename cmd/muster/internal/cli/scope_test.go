@@ -87,7 +87,7 @@ func TestFlagOfAnotherVariantIsRefused(t *testing.T) {
 	sh.expect("app edit web --locked --description x", exitUsage, "--description cannot be combined with --locked")
 	sh.expect("host list --since 1h", exitUsage, "--since requires --deleted")
 	sh.expect("setting set a=1 --role web --env Dev", exitUsage, "two levels")
-	sh.expect("apply --check --prune", exitUsage, "pass --dry-run")
+	sh.expect("apply --check --force", exitUsage, "pass --dry-run")
 	sh.ok("app edit web --locked")
 	sh.outputs("app show web -o jsonpath={.locked}", "true")
 	sh.ok("app edit web --locked=false")

@@ -158,7 +158,7 @@ files: [{name: lb, path: /lb, content: "${backends[0].address} ${shared?length} 
 	exported := exported{e.shell, e.folder + "2"}
 	e.ok("export " + exported.folder)
 	exported.edit("muster.yaml", "role:web env:Dev", "role:web env:Dev") // it has the selector
-	e.expect("plan --detailed-exitcode "+exported.folder, exitDone, "")
+	e.expect("plan --take-over --detailed-exitcode "+exported.folder, exitDone, "")
 	e.edit("muster.yaml", "{hosts: label.role:web}", "{hosts: name:h01}")
 	e.refuses("", exitConflict, "would no longer work")
 }

@@ -66,7 +66,7 @@ func shop(t *testing.T, hosts int, more ...string) (exported, *coretest.Site) {
 // unchanged checks that the site has no differences, and that applying it writes nothing.
 func (e exported) unchanged() {
 	e.t.Helper()
-	if got := e.ok("plan "+e.folder) + e.ok("apply "+e.folder+" --prune --detach"); got != "" {
+	if got := e.ok("plan "+e.folder) + e.ok("apply "+e.folder+" --detach"); got != "" {
 		e.t.Errorf("the site differs: %s", got)
 	}
 }
@@ -238,7 +238,7 @@ func TestSiteThatTheServerRefusesChangesNothing(t *testing.T) {
 	e.refuses("", exitFailed, "muster.yaml:6: environment Dev: ")
 }
 
-func TestPruneDeletesOnlyWhatTheSiteOwns(t *testing.T) {
+func TestApplyDeletesOnlyWhatTheSiteOwns(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 1)
 	e.env["WORD"] = "planted"
@@ -260,13 +260,9 @@ func TestPruneDeletesOnlyWhatTheSiteOwns(t *testing.T) {
 	e.writeSite("muster.yaml", strings.Split(shopFile, "hosts:")[0])
 	e.refuses("", exitConflict, "environment Used is no longer in the site, but the site does not own host Used/manual")
 	e.edit("muster.yaml", "  Dev:\n", "  Used:\n  Dev:\n")
-	if got := e.ok("apply " + e.folder + " --detach"); got != "" {
-		t.Errorf("without --prune: %s", got)
-	}
-
-	e.expect("apply "+e.folder+" --prune --dry-run", exitDone, "This deletes secrets: settings/")
-	e.expect("apply "+e.folder+" --prune --yes --detach", exitDone,
-		"host Dev/h00 is no longer in the site, but is not pruned: host Dev/h00 has a machine")
+	e.prints("apply "+e.folder+" --dry-run", exitDone, "This deletes the secret settings/key.")
+	e.expect("apply "+e.folder+" --yes --detach", exitDone,
+		"host Dev/h00 is no longer in the site, but is not deleted: host Dev/h00 has a machine")
 	got := strings.Fields(e.ok("app list -o name") + e.ok("env list -o name") +
 		e.ok("setting list -o name") + e.ok("setting list --host Dev/h00 -o name") +
 		e.ok("app list --host Dev/h00 -o name"))
@@ -324,11 +320,12 @@ func TestRolesOfASiteGiveEachHostOneChange(t *testing.T) {
 		e.edit("muster.yaml", "[web]", "{extra: {settings: {size: 2}}}")
 		e.ok("apply " + e.folder + " --detach")
 		e.edit("muster.yaml", "{extra: {settings: {size: 2}}}", "[]")
-		e.ok("apply " + e.folder + " --prune --detach") // the role still gives it
+		e.ok("apply " + e.folder + " --detach") // the role still gives it
+		e.expectNames("setting list --host Dev/h00 --app extra")
 		e.unchanged()
 		e.remove("roles.yaml")
 		e.remove("applications/extra.yaml")
-		e.ok("apply " + e.folder + " --prune --detach")
+		e.ok("apply " + e.folder + " --detach")
 		site.Settle()
 		e.ok("apply " + e.folder)
 		e.unchanged()

@@ -37,7 +37,7 @@ func TestSiteOwnsWhatItDeclaresWhoeverCreatedIt(t *testing.T) {
 
 	e.remove("roles.yaml")
 	e.edit("muster.yaml", "  extra: 1\n", "")
-	e.ok("apply " + e.folder + " --prune --detach")
+	e.ok("apply " + e.folder + " --detach")
 	e.expectNames("role list")
 	e.expectNames("setting list", "greeting")
 }
@@ -56,7 +56,6 @@ func TestFirstApplyOfExportedSitePrunesWhatWasRemovedFromIt(t *testing.T) {
 	}
 
 	e.ok("apply " + e.folder + " --detach")
-	e.ok("apply " + e.folder + " --prune --detach")
 	e.expectNames("role list", "later")
 	e.expectNames("setting list", "word")
 }
@@ -85,7 +84,7 @@ func TestSiteMayNameObjectsOfAnotherSite(t *testing.T) {
 	e.ok("apply " + e.folder + " --detach")
 
 	second := e.secondSite("library: [nginx]\napplications: {web: {}}\nenvironments: {Dev: {settings: {own: 1}}}")
-	second.ok("apply " + second.folder + " --prune --detach")
+	second.ok("apply " + second.folder + " --detach")
 	second.unchanged()
 	e.unchanged()
 	e.expect("plan --detailed-exitcode "+e.folder, exitDone, "")
@@ -226,7 +225,7 @@ func TestPlanSaysThatASecretChanges(t *testing.T) {
 	// The role's setting is a new secret, although the declaration has only moved.
 	e.edit("muster.yaml", "settings:\n  greeting: !setting {generate: 20}",
 		"roles:\n  all: {hosts: '*', settings: {greeting: !setting {generate: 20}}}")
-	if got := e.ok("apply " + e.folder + " --prune --dry-run"); !strings.Contains(got,
+	if got := e.ok("apply " + e.folder + " --dry-run"); !strings.Contains(got,
 		"a new value for the secret greeting") {
 		t.Errorf("the plan is:\n%s", got)
 	}

@@ -13,8 +13,7 @@ settings:
   greeting: hello
   db_password: !generate 32
 environments:
-  Dev:
-    settings: {port: 80}
+  Dev: {}
 roles:
   all:
     hosts: "*"
@@ -51,7 +50,7 @@ func TestSiteWithReferencesIsAppliedExportedAndRenamed(t *testing.T) {
 		t.Errorf("the export is:\n%s", text)
 	}
 
-	e.expect("plan --detailed-exitcode "+copied.folder, exitDone, "")
+	e.expect("plan --take-over --detailed-exitcode "+copied.folder, exitDone, "")
 
 	e.edit("muster.yaml", "password: !ref db_password", "password: !ref greeting")
 	e.prints("plan "+e.folder, exitDone, `"!ref db_password" -> "!ref greeting"`)
@@ -59,7 +58,7 @@ func TestSiteWithReferencesIsAppliedExportedAndRenamed(t *testing.T) {
 	e.remove("applications/store.yaml")
 	e.writeSite("muster.yaml", strings.Replace(referencesFile, "store:", "till:", 1),
 		"applications/till.yaml", "renamedFrom: store\n"+storeFile)
-	e.ok("apply --prune " + e.folder + " --detach")
+	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
 	e.unchanged()
 
@@ -96,7 +95,7 @@ func TestApplicationFromGitFollowsItsCommit(t *testing.T) {
 	e.prints("plan "+e.folder, exitDone, "-first", "+second")
 
 	e.edit("applications/till.yaml", second, strings.Repeat("a", 40))
-	e.expect("apply --prune "+e.folder, exitUsage, "no such commit")
+	e.expect("apply "+e.folder, exitUsage, "no such commit")
 
 	// The cache makes the repository unnecessary.
 	repository.remove(".git")

@@ -36,7 +36,7 @@ handlers:
 // expectUntouched applies the site, and checks that no host receives anything and that h00 keeps its secret.
 func (e exported) expectUntouched(site *coretest.Site, env, app string) {
 	e.t.Helper()
-	e.ok("apply " + e.folder + " --prune --detach")
+	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
 	site.ExpectWaves()
 	site.ExpectSync("h00", model.InSync)
@@ -84,9 +84,7 @@ func TestRenamedEnvironmentKeepsItsHostsAndSettings(t *testing.T) {
 	e, site := shopWithRole(t)
 	e.edit("muster.yaml", "  Dev:\n", "  Live:\n")
 	e.edit("roles.yaml", "env:Dev", "env:Live")
-	for _, flags := range []string{"", " --prune"} {
-		e.refuses(flags, exitConflict, `has a machine; nothing was done: to rename the environment, add "renamedFrom: Dev"`)
-	}
+	e.refuses("", exitConflict, `has a machine; nothing was done: to rename the environment, add "renamedFrom: Dev"`)
 
 	e.edit("muster.yaml", "    settings: {port: 80}\n",
 		"    renamedFrom: Dev\n    settings: {port: 80, more: 1}\nhosts:\n  Live/h01: {settings: {own: 1}}\n")
@@ -144,7 +142,7 @@ func TestSiteMayDropEnvironmentWithRoleThatSelectsIt(t *testing.T) {
 	e, _ := shop(t, 0, "roles.yaml", "old: {hosts: 'env:Dev', settings: {size: 1}}")
 	e.remove("roles.yaml")
 	e.writeSite("muster.yaml", "site: shop\norganization: acme\n")
-	e.ok("apply " + e.folder + " --prune --detach")
+	e.ok("apply " + e.folder + " --detach")
 	e.expectNames("env list")
 	e.expectNames("role list")
 }

@@ -82,12 +82,9 @@ func TestApplyDoesNotSpreadAnUnreleasedSettingThatLeftTheSite(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2)
 	e.edit("muster.yaml", "{port: 80}", "{port: 81, greeting: bad}")
-	number := e.applyToCanary(site)
+	e.applyToCanary(site)
 	e.edit("muster.yaml", "{port: 81, greeting: bad}", "{port: 82}")
-	e.refuses("", exitConflict, "setting greeting of environment Dev is no longer in the site, "+
-		"but would still reach hosts with the unreleased revision "+number)
-
-	got := e.ok("apply " + e.folder + " --prune --detach")
+	got := e.ok("apply " + e.folder + " --detach")
 	if want := "environment Dev updated: settings/port, settings/greeting\n"; got != want {
 		t.Errorf("apply prints %q, want %q", got, want)
 	}
@@ -95,12 +92,6 @@ func TestApplyDoesNotSpreadAnUnreleasedSettingThatLeftTheSite(t *testing.T) {
 	e.ok("rollout resume --detach")
 	site.Settle()
 	site.ExpectFiles("h01", "hello v1 82")
-
-	// A released leftover only causes a warning, even while another revision is unreleased.
-	e.edit("muster.yaml", "{port: 82}", "{}")
-	e.edit("muster.yaml", "hello", "hi")
-	e.applyToCanary(site)
-	e.expect("apply "+e.folder+" --detach", exitDone, "warning: setting port of environment Dev is no longer in the site")
 }
 
 func TestApplyRefusesTheEarlierNameOfAnotherSitesApplication(t *testing.T) {
@@ -118,7 +109,7 @@ func TestApplyRefusesTheEarlierNameOfAnotherSitesApplication(t *testing.T) {
 	second.unchanged()
 }
 
-func TestPruneAsksBeforeDeletingASecretOfAnInstallationByRole(t *testing.T) {
+func TestPlanListsADeletedSecretOfAnInstallationByRole(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 1, "applications/vault.yaml", "format: 2\nparameters: [{key: pw, schema: {secret: true}}]",
 		"roles.yaml", "all: {hosts: '*', applications: [vault]}")
@@ -127,7 +118,8 @@ func TestPruneAsksBeforeDeletingASecretOfAnInstallationByRole(t *testing.T) {
 	e.remove("applications/vault.yaml")
 	e.edit("roles.yaml", "[vault]", "[]")
 	e.asks = true
-	e.expect("apply "+e.folder+" --prune --detach", exitUsage, "This deletes secrets: settings/pw")
+	e.expect("apply "+e.folder+" --detach", exitUsage,
+		"This deletes the secret environments/Dev/hosts/h00/applications/vault/settings/pw.")
 }
 
 func TestDiffMasksAValueThatBecomesSecret(t *testing.T) {
@@ -147,5 +139,5 @@ func TestRefusalToPruneAnApplicationNamesTheRoleAndItsSite(t *testing.T) {
 	second.ok("apply " + second.folder + " --detach")
 	site.Settle()
 	e.remove("applications/motd.yaml")
-	e.refuses(" --prune", exitConflict, `the role "all" of site second assigns`)
+	e.refuses("", exitConflict, `the role "all" of site second assigns`)
 }

@@ -61,7 +61,7 @@ func TestSiteDeclaresWorkflowsAsAWhole(t *testing.T) {
 		before := shown()
 		copied := exported{e.shell, t.TempDir()}
 		e.ok("export " + copied.folder)
-		e.expect("plan --detailed-exitcode "+copied.folder, exitDone, "")
+		e.expect("plan --take-over --detailed-exitcode "+copied.folder, exitDone, "")
 		e.edit("muster.yaml", edit[0], edit[1])
 		e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, "")
 		e.ok("apply " + e.folder + " --detach")
@@ -77,7 +77,7 @@ func TestSiteDeclaresWorkflowsAsAWhole(t *testing.T) {
 	}
 
 	e.writeSite()
-	e.ok("apply " + e.folder + " --prune --detach")
+	e.ok("apply " + e.folder + " --detach")
 	e.unchanged()
 	if got := e.ok("workflow list -o name"); got != "" {
 		t.Errorf("these were not pruned: %s", got)
@@ -115,12 +115,12 @@ func TestSiteSetsGatesAndNeedsApprovalToRemoveThem(t *testing.T) {
 	e.unchanged()
 	copied := exported{e.shell, t.TempDir()}
 	e.ok("export " + copied.folder)
-	e.expect("plan --detailed-exitcode "+copied.folder, exitDone, "")
+	e.expect("plan --take-over --detailed-exitcode "+copied.folder, exitDone, "")
 	e.edit("muster.yaml", "maxHosts: 5", "maxHosts: some")
 	e.expect("validate "+e.folder, exitUsage, `muster.yaml:4: environment Dev: gates: maxHosts is "some"`)
 	e.writeSite("muster.yaml", "site: shop\nenvironments: {Dev: {description: x}}\n")
 	e.expect("apply "+e.folder+" --detach", exitWaitOver, "Nothing has changed yet")
-	e.expect("plan --detailed-exitcode "+copied.folder, exitDone, "")
+	e.expect("plan --take-over --detailed-exitcode "+copied.folder, exitDone, "")
 }
 
 func TestRollingUpgradeExampleAppliesAsItIs(t *testing.T) {
@@ -203,7 +203,7 @@ func TestUpgradeAndReleaseWorkflowsRun(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 3)
 	e.ok("host edit h02 --detach -f " + e.file("host.yaml", "name: lb"))
-	e.writeSite("muster.yaml", upgradeAndRelease)
+	e.writeSite("muster.yaml", upgradeAndRelease, "settings.yaml", "{greeting: hello, port: 80}")
 	e.ok("apply " + e.folder + " --detach")
 	e.ok("host move h00 Test --detach")
 	e.ok("host move h01 Prod --detach")

@@ -1,0 +1,155 @@
+package cli
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/core/host/machines"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func TestApplyRemovesWhatItsPlanShows(t *testing.T) {
+	t.Parallel()
+	e, hosts := shop(t, 1, "roles.yaml", "all: {hosts: '*', settings: {greeting: bad}}", "applications/old.yaml", "")
+	hosts.Settle()
+	e.edit("roles.yaml", ", settings: {greeting: bad}", "")
+	e.remove("applications/old.yaml")
+
+	flags := e.folder + " --only roles"
+	e.ok("apply --detach " + flags + planIn(t, e.ok("plan -o markdown "+flags)))
+	e.expectNames("setting list --role all")
+	e.expectNames("app list", "old", "web")
+}
+
+func TestApplyClearsOnlyFieldsThatTheSiteHasDeclared(t *testing.T) {
+	t.Parallel()
+	for _, hosts := range []string{"Dev/h00: {}", "{}"} {
+		e, _ := shop(t, 1)
+		e.file("site/hosts.yaml", "Dev/h00: {labels: {debug: 'yes'}}")
+		e.ok("apply --detach " + e.folder)
+		e.ok("host edit Dev/h00 --description manual")
+
+		e.file("site/hosts.yaml", hosts)
+		e.prints("plan --detailed-exitcode "+e.folder, exitDifferences, `labels: {"debug":"yes"} -> {}`)
+		e.ok("apply --detach " + e.folder)
+		if got := e.ok("host show Dev/h00 -o json"); strings.Contains(got, "debug") || !strings.Contains(got, "manual") {
+			t.Errorf("the host is %s", got)
+		}
+
+		e.ok("host label Dev/h00 rack=7 --detach")
+		e.unchanged()
+	}
+}
+
+func TestPlanNamesManualEdits(t *testing.T) {
+	t.Parallel()
+	e, hosts := shop(t, 2, "roles.yaml", "all: {hosts: '*', settings: {greeting: v5}}")
+	e.ok("setting set unrelated 1 --host Dev/h00 --detach")
+	hosts.Settle()
+	e.ok("plan --detailed-exitcode " + e.folder)
+
+	e.ok("setting set greeting v4 --host Dev/h01 --detach")
+	hosts.Settle()
+	const overrides = "Left alone:\n" + `  Dev/h01  greeting is set to "v4" on this host, which overrides the site's "v5"`
+	e.prints("plan --detailed-exitcode "+e.folder, exitDifferences, overrides)
+	e.prints("plan -o markdown "+e.folder, exitDone, overrides)
+	e.expect("apply "+e.folder, exitDone, overrides)
+
+	e.ok("setting set port 81 --env Dev --detach")
+	e.edit("muster.yaml", "hello", "hi")
+	got := e.ok("plan " + e.folder)
+	if !strings.Contains(got, "admin changed setting port of environment Dev at 20") || strings.Count(got, "undoes") != 1 {
+		t.Errorf("the plan is:\n%s", got)
+	}
+}
+
+func TestEveryFormatListsLossesFirst(t *testing.T) {
+	t.Parallel()
+	e, hosts := shop(t, 1, "applications/extra.yaml", "files: [{path: /x, content: x}]",
+		"roles.yaml", "old: {hosts: '*', applications: [extra], settings: {w: !generate 16}}")
+	hosts.Settle()
+	e.file("site/roles.yaml", "new: {hosts: '*', settings: {w: !generate 16}}")
+
+	order := regexp.MustCompile(`(?s)extra.*roles/old/settings/w.*role(s/| )new`)
+	for _, line := range []string{"plan", "plan -o markdown", "plan -o json", "plan -o yaml", "plan -o name"} {
+		if got := e.ok(line + " " + e.folder); !order.MatchString(got) {
+			t.Errorf("muster %s:\n%s", line, got)
+		}
+	}
+
+	e.asks = true
+	e.expect("apply --detach "+e.folder+planIn(t, e.ok("plan -o markdown "+e.folder)), exitDone,
+		"This uninstalls extra from Dev/h00.\nThis deletes the secret roles/old/settings/w.")
+}
+
+func TestPlanShowsWhatTheUserWrote(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 0, "applications/x.yaml", "files: [{path: /x, content: T1}]", "roles.yaml", "a: {hosts: '*'}")
+	e.edit("applications/x.yaml", "T1", "'T1<#if true>&</#if>'")
+	e.edit("roles.yaml", "*", "env:Dev")
+	e.prints("plan "+e.folder, exitDone, `"T1<#if true>&</#if>"`, `hosts: "*" -> "env:Dev"`)
+}
+
+func TestApplyRefusesApplicationsThatUndoEachOther(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 1, "applications/a.yaml", "containers: [{name: db, image: 'docker.io/library/postgres:14'}]",
+		"applications/b.yaml", "containers: [{name: db, image: 'docker.io/library/postgres:16'}]")
+	e.file("site/roles.yaml", "all: {hosts: '*', applications: [a, b]}")
+	e.refuses("", exitFailed, "so each undoes the other")
+}
+
+func TestRepeatedApplyReportsItsWaitingRequest(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 1)
+	e.edit("muster.yaml", "  Dev:\n", "  Dev:\n    gates: {approvalAbove: 0}\n")
+	e.ok("apply --detach " + e.folder)
+
+	for i, port := range []string{"81", "82"} {
+		e.edit("muster.yaml", fmt.Sprint(80+i), port)
+		for range 2 {
+			e.expect("apply --detach "+e.folder, exitWaitOver, "")
+		}
+
+		if got := strings.Fields(e.ok("approval list -o name")); len(got) != i+1 {
+			t.Errorf("after %d edits, the requests are %q", i+1, got)
+		}
+	}
+}
+
+func TestSiteOwnsTheExportedPlatformOfAHost(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).fill().export()
+	if _, errs, code := e.run("apply --detach " + e.folder); code != exitDone || strings.Contains(errs, "become the owner") {
+		t.Errorf("exit status %d: %s", code, errs)
+	}
+}
+
+// manualMachines has only a driver that leaves all work to a person.
+type manualMachines struct{ api.Machines }
+
+func (manualMachines) Driver(string) (machines.DriverInfo, bool) {
+	return machines.DriverInfo{Name: "FreeDriver"}, true
+}
+
+func TestMachineStaysWithoutDestroy(t *testing.T) {
+	t.Parallel()
+	sh := newShellWith(t, nil, func(cfg *api.Config, _ string) { cfg.Machines = manualMachines{} })
+	e := sh.writeSite("muster.yaml", strings.Split(shopFile, "hosts:")[0],
+		"platforms.yaml", "rack: {driver: {className: "+model.FreeDriver+"}}",
+		"hosts.yaml", "Dev/db1: {machine: true, platform: rack, settings: {port: 81}}")
+	e.ok("apply --detach " + e.folder)
+
+	e.remove("hosts.yaml")
+	e.edit("muster.yaml", "hello", "hi")
+	for _, flags := range []string{"", " --destroy db2"} {
+		e.expect("apply --detach "+e.folder+flags, exitWaitOver, "apply again with --destroy 'Dev/db1'")
+	}
+
+	e.expectGreeting("hi")
+	e.expectNames("setting list --host Dev/db1", "port")
+	e.prints("plan --detailed-exitcode "+e.folder, exitDifferences, "Left alone:")
+	e.prints("apply --detach --destroy db1 "+e.folder, exitDone, "machine Dev/db1 is being deleted")
+}
