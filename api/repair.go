@@ -60,6 +60,6 @@ func addRepairs(c *call, tx *state.Tx, plan *model.Plan) {
 	plan.Repairs = c.repairs.Planned
 	plan.LeftAlone = append(plan.LeftAlone, c.repairs.LeftAlone...)
 	for _, returning := range state.Notes[revision.Returning](tx) {
-		plan.Warnings = append(plan.Warnings, returning.Text)
+		plan.Returning = append(plan.Returning, returning.Text)
 	}
 }

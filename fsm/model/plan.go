@@ -34,13 +34,20 @@ type Plan struct {
 	// Machines lists the machines that would be created, destroyed, started or stopped.
 	Machines []PlanMachine `json:"machines,omitempty"`
 	// Repairs lists what an apply or a promotion would do for the hosts that don't match the desired state.
-	Repairs   []PlanRepair `json:"repairs,omitempty"`
-	LeftAlone []PlanGroup  `json:"leftAlone,omitempty"` // what it would not repair
+	Repairs []PlanRepair `json:"repairs,omitempty"`
+	// Returning names the edits of canceled or reverted revisions that the request would bring back.
+	Returning []string `json:"returning,omitempty"`
 	// Gates says why the write, or its hosts, would have to wait.
 	Gates []string `json:"gates,omitempty"`
 	// NewSecrets lists the secrets that the hosts in Hosts would receive and don't have today, apart from their own.
 	// For a site, a promotion or a stored request, it also covers the hosts that are left out.
 	NewSecrets []PlanSecret `json:"newSecrets,omitempty"`
+	// Uninstalls has the hosts that would lose an application, by its name. It covers the same hosts as NewSecrets.
+	Uninstalls map[string][]string `json:"uninstalls,omitempty"`
+	// Site has the differences, for a request that applies a site.
+	Site *SiteComparison `json:"site,omitempty"`
+	// LeftAlone lists the hosts that would deliberately keep something other than the site declares, with the reasons.
+	LeftAlone []PlanGroup `json:"leftAlone,omitempty"`
 	// SiteWarnings names the changed objects and settings that a site owns. The site's next apply undoes the change.
 	SiteWarnings []string `json:"siteWarnings,omitempty"`
 	// Adoption is the proposal, for a request to adopt drift.

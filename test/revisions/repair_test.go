@@ -332,7 +332,7 @@ func TestSomeEditsOfARevertedPromotionReturnAfterAReview(t *testing.T) {
 	s.do(apply(set(org, "v", "v1")))
 	s.expectConflict(promote(prod), "--plan")
 	plan := s.expectRepairs(promote(prod))
-	if got := fmt.Sprint(plan.Warnings); !strings.Contains(got, "restore setting w") {
+	if got := fmt.Sprint(plan.Returning); !strings.Contains(got, "restore setting w") {
 		t.Errorf("the plan warns of %s, want the setting w", got)
 	}
 

@@ -6,6 +6,7 @@ import { Screen } from "./screen.js";
 
 const typingMs = 250;
 const namedHosts = 3;
+const listedRepairs = 20;
 const uploads = new WeakMap();
 
 /**
@@ -218,6 +219,12 @@ export function Plan({ plan }) {
         html`<p class="differs anywhere">This overwrites what Muster did not create: ${[...foreign].join(", ")}</p>`
       }
       ${plan.siteWarnings?.map((warning) => html`<p class="differs">${sentence(warning)}.</p>`)}
+      ${plan.returning?.map((warning) => html`<p class="differs">${sentence(warning)}.</p>`)}
+      ${plan.repairs
+        ?.slice(0, listedRepairs)
+        .map(({ host, kind, reason }) => html`<p class="differs">${sentence(kind)} on ${host}: ${reason}</p>`)}
+      ${plan.repairs?.length > listedRepairs && html`<p>And ${number(plan.repairs.length - listedRepairs)} more.</p>`}
+      ${plan.leftAlone?.map(exception("muted", "Leaves alone"))}
       ${plan.gates?.map((reason) => html`<p class="differs">This will wait: ${reason}</p>`)}
       ${plan.machines?.map(({ host, effect }) => html`<p class="differs">${host}: ${effect}.</p>`)}
       ${plan.newSecrets?.map(

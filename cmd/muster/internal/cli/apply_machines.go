@@ -3,39 +3,19 @@ package cli
 import (
 	"cmp"
 	"context"
-	"strings"
 	"time"
 
-	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // provisionTimeout is the default of --timeout for commands that wait for new machines.
 const provisionTimeout = 2 * time.Hour
 
-// destructionText names every machine that applying a site destroys, or returns "" if there are none.
-func destructionText(machines []sitedir.MachineWait) string {
-	var names []string
-	for _, m := range machines {
-		if m.IsDestroyed {
-			names = append(names, m.Environment+"/"+m.Host)
-		}
-	}
-
-	switch len(names) {
-	case 0:
-		return ""
-	case 1:
-		return "This destroys the machine of " + names[0] + "."
-	}
-
-	return "This destroys the machines of " + strings.Join(names, ", ") + "."
-}
-
 // awaitsMachines reports whether the command applies a site with machines that are being created or destroyed.
 func (s *session) awaitsMachines() bool { return len(s.expected.Machines)+len(s.destroyed) > 0 }
 
 // expectMachines makes the wait include the machines that the expected site creates or destroys.
-func (s *session) expectMachines(machines []sitedir.MachineWait) {
+func (s *session) expectMachines(machines []model.SiteMachine) {
 	s.destroyed = nil
 	for _, m := range machines {
 		if m.IsDestroyed {
@@ -46,11 +26,11 @@ func (s *session) expectMachines(machines []sitedir.MachineWait) {
 	}
 }
 
-// prunePostponed applies the site in dir once more after its machines have been destroyed, to delete what those
+// deletePostponed applies the site in dir once more after its machines have been destroyed, to delete what those
 // machines needed. A plan's ID covers only one request, so with --plan that is left to the next apply.
-func prunePostponed(s *session, dir string) error {
+func deletePostponed(s *session, dir string) error {
 	isOneRequest := s.out.IsDocument() || s.peek("dry-run") == "true" || s.peek("plan") != ""
-	if !s.on("prune") || !s.isWaiting || isOneRequest {
+	if !s.isWaiting || isOneRequest {
 		return nil
 	}
 
@@ -63,9 +43,14 @@ func prunePostponed(s *session, dir string) error {
 		return err
 	}
 
+	c, err := newComparison(s, dir)
+	if err != nil {
+		return err
+	}
+
 	s.review.isDone = false
-	_, err = applyDifferences(s, dir)
-	return err
+	c.request.Destroy = nil
+	return applySite(s, c)
 }
 
 // waitForDestructions waits until the machines that the site no longer has are destroyed, and prints a line for each.

@@ -140,6 +140,7 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 		fmt.Fprintf(b, "%s; selected: %s\n", output.OneLine(p.Description), someHosts(p.Selected))
 	}
 
+	writeRepairs(b, p)
 	writePlanCounts(b, p)
 	if p.Waves != (model.Waves{}) {
 		fmt.Fprintln(b, wavesText(p.Waves, p.ByEnvironment))
@@ -199,6 +200,51 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	if p.NoAccessToAllResources {
 		b.WriteString("\nand hosts that you may not read\n")
 	}
+
+	b.WriteString(leftAloneText(p))
+}
+
+// leftAloneText lists the hosts that deliberately keep something other than the site declares, or returns "".
+func leftAloneText(p *model.Plan) string {
+	if len(p.LeftAlone) == 0 {
+		return ""
+	}
+
+	var b strings.Builder
+	for _, g := range p.LeftAlone {
+		fmt.Fprintf(&b, "  %s  %s\n", someHosts(g.Hosts), output.OneLine(g.Reason))
+	}
+
+	return "\nLeft alone:\n" + b.String()
+}
+
+// writeRepairs lists the first repairs of a plan, and the undone edits that it would bring back.
+func writeRepairs(b *strings.Builder, p *model.Plan) {
+	for _, text := range p.Returning {
+		fmt.Fprintf(b, "warning: %s\n", output.OneLine(text))
+	}
+
+	if len(p.Repairs) == 0 {
+		return
+	}
+
+	const most = 20
+	shown := p.Repairs[:min(len(p.Repairs), most)]
+	width := 0
+	for _, repair := range shown {
+		width = max(width, len(repair.Host))
+	}
+
+	b.WriteString("Hosts that don't match the desired state:\n")
+	for _, repair := range shown {
+		fmt.Fprintf(b, "  %-*s  %-8s  %s\n", width, output.OneLine(repair.Host), repair.Kind, output.OneLine(repair.Reason))
+	}
+
+	if more := len(p.Repairs) - most; more > 0 {
+		fmt.Fprintf(b, "  and %d more\n", more)
+	}
+
+	b.WriteString("\n")
 }
 
 // writePlanCounts says how many hosts would change, and how many of them the plan is based on.

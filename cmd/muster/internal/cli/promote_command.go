@@ -27,6 +27,9 @@ you promote them.
 The command shows the plan and asks for confirmation. A promotion is a revision, so it goes through
 the environment's gates and waves like any other change.
 
+It also repairs the environment's hosts, even if no change is waiting. So if it fails, fix the cause
+and run it again.
+
 A promotion is refused if it would overwrite a hotfix, bring back a change that was canceled or
 reverted in the environment, or deliver a revision that is failing in the source environment. To
 promote anyway, pass the revision from the error message to --override.
@@ -42,6 +45,7 @@ changes that are waiting.`,
 		flags: func(f *pflag.FlagSet) {
 			f.Int("to", 0, "promote only the revisions up to this `NUMBER`")
 			f.IntSlice("override", nil, "promote even though this `REVISION` blocks the promotion; may be repeated")
+			f.Bool("no-repair", false, "deliver only the changes: don't retry failures, continue rollouts or restore drift")
 			f.Bool("diff", false, "show how applications, roles and settings would change, without promoting")
 			f.BoolP("yes", "y", false, "promote without asking for confirmation")
 		},
@@ -70,7 +74,7 @@ func promote(s *session) error {
 		op.Query.Add("override", strconv.Itoa(number))
 	}
 
-	s.expect(op.Params["org"], model.OutcomeScope{Environment: op.Params["env"]})
+	s.expect(op.Params["org"], model.OutcomeScope{Environment: op.Params["env"], DriftBefore: s.repairsUntil()})
 	s.review.question = "This promotes to " + s.args[0] + "."
 	return s.callTrackChange(op)
 }
@@ -97,7 +101,7 @@ func (s *session) callTrackChange(op client.Op) error {
 
 // deliveryFlags returns the flags that mean something only if the command promotes.
 func deliveryFlags() []string {
-	return []string{"override", "detach", "timeout", "batch", "max-failures", "canary", "check", "soak"}
+	return []string{"override", "no-repair", "detach", "timeout", "batch", "max-failures", "canary", "check", "soak"}
 }
 
 // firstPassed returns the first of some flags that the user has passed, or "".

@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
@@ -38,8 +37,7 @@ type session struct {
 	expected  model.OutcomeScope  // what the wait judges besides these changes
 	paused    []map[string]string // path parameters of the hosts whose agents must confirm a pause
 
-	destroyed    []sitedir.MachineWait // the site's machines that are being destroyed
-	hasPostponed bool                  // see sitedir.SiteComparison.HasPostponed
+	destroyed []model.SiteMachine // the site's machines that are being destroyed
 
 	application *appyaml.Application // the application that the command has read from text, or nil
 
@@ -57,6 +55,9 @@ type session struct {
 	namedRollout         bool // the command has printed the id of its rollout
 	reported             bool // the command has printed what it wrote
 	isDescribedByRollout bool // the report starts with the rollout's description, in place of a confirmation
+
+	// unfinished is the result of a command that has deliberately left something undone, unless its wait fails.
+	unfinished error
 }
 
 func newSession(cmd *cobra.Command, args []string, env func(string) string) *session {

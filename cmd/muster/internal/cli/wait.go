@@ -70,6 +70,19 @@ func (s *session) expect(org string, scope model.OutcomeScope) {
 // expectSite makes the wait judge the part of a site that --only selects, or its hotfix.
 func (s *session) expectSite(org, site string) {
 	s.expect(org, model.OutcomeScope{Site: site, Only: s.list("only"), Environment: s.peek("hotfix"), HostLists: true})
+	s.expected.DriftBefore = s.repairsUntil()
+}
+
+// repairsUntil returns the time up to which an apply or a promotion restores drift, or zero if there is no limit.
+func (s *session) repairsUntil() time.Time {
+	switch {
+	case s.peek("no-repair") == "true", s.peek("emergency") != "", s.peek("hotfix") != "":
+		return model.IgnoreDrift()
+	case s.peek("plan") != "":
+		return model.PlanTime(s.peek("plan"))
+	}
+
+	return time.Time{}
 }
 
 // expectDesiredState makes the wait judge the hosts of the object that op changes.
