@@ -20,17 +20,17 @@ func TestWavesAreControlledThroughTheirRoutes(t *testing.T) {
 		{"GET", plan + "/hosts/?state=failed", "", 200, `"count":2`},
 		{"GET", waveEnv + "/hosts/h01/changes/1?diff=true", "", 200, `-listen 80;\n+listen 81;`},
 		{"PUT", plan + "/_pause", "", 409, "you can resume"},
-		{"PUT", plan + "/_retry?dry_run=true", "", 200, `"selected":["Dev/h01","Dev/h03"]`},
-		{"PUT", plan + "/_retry?dry_run=true&host=h03", "", 200, `"selected":["Dev/h03"]`},
+		{"PUT", plan + "/_retry?dry_run=true", "", 200, `"selected":["Dev/h01","Dev/h03","Dev/h04"]`},
+		{"PUT", plan + "/_retry?dry_run=true&host=h03", "", 200, `"selected":["Dev/h03","Dev/h04"]`},
 		{"PUT", plan + "/_resume?dry_run=true", "", 200, `"count":1`},
 		{"PUT", plan + "/_revert?dry_run=true", "", 200, `"count":5`},
 	})
 
 	w.Failing = nil
 	w.expect(w.write("PUT", plan+"/_retry?host=Dev/h01", ""), "stopped", hostCounts{Succeeded: 4, Failed: 1, Pending: 1})
-	w.expect(w.write("PUT", plan+"/_retry", ""), "stopped", hostCounts{Succeeded: 5, Pending: 1})
-	w.expect(w.write("PUT", plan+"/_revert?batch=all", ""), "succeeded", hostCounts{Succeeded: 5})
-	w.ExpectWaves(1, 1, 5)
+	w.expect(w.write("PUT", plan+"/_retry", ""), "succeeded", hostCounts{Succeeded: 6})
+	w.expect(w.write("PUT", plan+"/_revert?batch=all", ""), "succeeded", hostCounts{Succeeded: 6})
+	w.ExpectWaves(1, 1, 1, 6)
 
 	w.write("PUT", inAcme, `{"waves": {"batch": "2"}}`)
 	plan = w.setPort("82", "")

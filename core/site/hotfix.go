@@ -195,10 +195,3 @@ func errOtherVersion(d Difference, u unit, environment string) error {
 		"which muster promote lists. If that version went to %[1]s directly, change it directly again, "+
 		"and omit it from the hotfix", environment, d.describe(u))
 }
-
-// IsPromoted reports whether the tree declares an environment with promoteFrom.
-func (t *Tree) IsPromoted(environment string) bool {
-	return slices.ContainsFunc(t.Objects, func(o *Object) bool {
-		return o.Type.Name == "environment" && o.name == environment && !isEmpty(o.Doc.Get("promoteFrom"))
-	})
-}

@@ -176,61 +176,6 @@ func (t *Tree) Rename(org string) {
 	t.Organization = org
 }
 
-// Concerns reports whether the tree describes the host h, one of its applications, or settings that apply to it.
-func (t *Tree) Concerns(h model.HostSummary) bool {
-	return slices.ContainsFunc(t.Objects, func(o *Object) bool {
-		hasSettings := !isEmpty(o.Doc.Get("settings"))
-		switch o.Type.Name {
-		case "organization":
-			return hasSettings
-		case "environment":
-			return hasSettings && o.name == h.Environment
-		case "application":
-			return slices.Contains(h.Applications, o.name)
-		case "hostgroup":
-			members, _ := o.Doc.Get("hosts").([]any)
-			return hasSettings && slices.ContainsFunc(members, func(m any) bool {
-				return field(m, "environment") == h.Environment && field(m, "host") == h.Name
-			})
-		case "context":
-			o = o.owner
-		}
-
-		return o.Type.Name == "host" && o.name == h.Name && o.owner.name == h.Environment
-	})
-}
-
-// HostOwners returns the environments, roles and applications whose hosts the tree concerns, as TYPE:NAME. If it
-// concerns all hosts, it returns nil and true.
-func (t *Tree) HostOwners() (owners []string, isAll bool) {
-	for _, o := range t.Objects {
-		hasSettings := !isEmpty(o.Doc.Get("settings"))
-		switch kind := o.Type.Name; {
-		case hasSettings && (kind == "organization" || kind == "hostgroup"):
-			return nil, true
-		case kind == "application", kind == "environment" && hasSettings && !t.IsPromoted(o.name):
-			owners = append(owners, kind+":"+o.name)
-		}
-	}
-
-	for _, name := range t.AssigningRoles() {
-		owners = append(owners, "role:"+name)
-	}
-
-	return owners, false
-}
-
-// AssigningRoles returns the names of the roles that assign applications or settings.
-func (t *Tree) AssigningRoles() (names []string) {
-	for _, o := range t.Objects {
-		if o.Type.Name == "role" && (!isEmpty(o.Doc.Get("applications")) || !isEmpty(o.Doc.Get("settings"))) {
-			names = append(names, o.name)
-		}
-	}
-
-	return names
-}
-
 // Masked returns the paths of the masked secrets, like "environments/Dev settings/password".
 func (t *Tree) Masked() []string {
 	var out []string

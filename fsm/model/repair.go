@@ -21,7 +21,7 @@ const (
 type PlanRepair struct {
 	Host   string     `json:"host"` // ENVIRONMENT/HOST
 	Kind   RepairKind `json:"kind"`
-	Reason string     `json:"reason"`
+	Reason string     `json:"reason"` // what is wrong on the host
 }
 
 // Repair is the part of a RolloutRow that only a rollout of repairs has.

@@ -131,7 +131,8 @@ func (o *organization) expectOrder(c config) {
 	for _, m := range o.machines {
 		order, err := os.ReadFile(m.path("run/order"))
 		o.must(err)
-		if got, want := strings.Fields(string(order)), c.appsOn(m.id); !slices.Equal(got, want) {
+		want := c.appsOn(m.id)
+		if got := strings.Fields(string(order)); !slices.Equal(got, want) {
 			o.t.Errorf("%s in %s runs its applications in the order %q, want %q", m.id, o.name, got, want)
 		}
 	}

@@ -163,7 +163,10 @@ type response struct {
 func (r response) isSuccess() bool { return r.status < http.StatusMultipleChoices }
 
 // rollout returns the ID of the rollout that the request started, or "".
-func (r response) rollout() string { return r.header.Get(spec.HeaderRollout) }
+func (r response) rollout() string {
+	id, _, _ := strings.Cut(r.header.Get(spec.HeaderRollout), ",") // the others are repairs
+	return id
+}
 
 // message returns the error message of a refusal.
 func (r response) message() string {

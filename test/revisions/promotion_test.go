@@ -808,3 +808,15 @@ func TestHostLeavesAListWhoseDeletionWaitsForPromotion(t *testing.T) {
 		t.Fatalf("the hosts ran %q, want p1 to leave the list before it loses its role", s.timeline)
 	}
 }
+
+func TestRepeatedReturnToABadStateStopsAtTheFailedHost(t *testing.T) {
+	s := newStagedShop(t)
+	s.do(set(prod, "v", bad))
+	broken := s.now()
+	s.do(set(prod, "v", "v2"))
+	s.forget()
+	for range 2 {
+		s.expectState(s.do(revertTo(prod, broken).with("batch=1")), model.RolloutStopped)
+		s.expectUntouched(s.p2, s.p3)
+	}
+}

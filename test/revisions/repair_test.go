@@ -177,7 +177,8 @@ func TestRepairKeepsTheRecordOfAFailure(t *testing.T) {
 	s.expectState(id, model.RolloutFailed)
 
 	changes := list[model.ChangeView](s.cluster, s.p1.path()+"/changes/?show_processed=true")
-	if got, want := changes[len(changes)-1].Description, "Apply site shop (attempt 3)"; got != want {
+	const want = "Apply site shop (attempt 3)"
+	if got := changes[len(changes)-1].Description; got != want {
 		t.Errorf("the last change is %q, want %q", got, want)
 	}
 }

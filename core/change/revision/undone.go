@@ -91,13 +91,19 @@ func newReturning(undone *model.RevisionRow, number int, restored []string) Retu
 func restoredParts(
 	r state.Reader, diff, undone Diff, created map[string]state.RowName,
 ) (restored []string, edits int) {
-	for _, undoneName := range undone.Names() {
-		// An object that is created again has a new ID, and so have its settings and installations.
-		name := undoneName
+	// An object that is created again has a new ID, and so have its settings and installations.
+	newNames := map[state.RowName]state.RowName{}
+	var idPairs []string
+	for _, name := range undone.Names() {
 		if !diff.Before.Has(name) && len(created) > 0 {
-			name = created[undone.Describe(r, undoneName)]
+			newNames[name] = created[undone.Describe(r, name)]
+			idPairs = append(idPairs, name.Key, cmp.Or(newNames[name].Key, name.Key))
 		}
+	}
 
+	newIDs := strings.NewReplacer(idPairs...)
+	for _, undoneName := range undone.Names() {
+		name := cmp.Or(newNames[undoneName], undoneName)
 		if !diff.Before.Has(name) {
 			edits++
 			continue
@@ -110,7 +116,7 @@ func restoredParts(
 			bad:     withLiveParts(r, undoneName, undone.After.Row(r, undoneName)),
 		}
 
-		repeated, count := rows.repeatedEdits(r)
+		repeated, count := rows.repeatedEdits(r, newIDs)
 		edits += count
 		for _, what := range repeated {
 			restored = append(restored, what+diff.Describe(r, name))
@@ -139,8 +145,8 @@ type rowVersions struct {
 }
 
 // repeatedEdits begins a description of each part of the row that the new writes change as the undone revision did.
-// edits is how many parts that revision has changed.
-func (v rowVersions) repeatedEdits(r state.Reader) (repeated []string, edits int) {
+// edits is how many parts that revision has changed. newIDs translates the IDs of objects that are created again.
+func (v rowVersions) repeatedEdits(r state.Reader, newIDs *strings.Replacer) (repeated []string, edits int) {
 	old := partsOf(r, v.old)
 	current := partsOf(r, v.current)
 	good := partsOf(r, v.good)
@@ -168,6 +174,8 @@ func (v rowVersions) repeatedEdits(r state.Reader) (repeated []string, edits int
 			repeated = append(repeated, "restore "+part)
 		case v.restoresLines(r, part):
 			repeated = append(repeated, "restore lines in "+strings.TrimPrefix(part, model.TypeFiles+" "))
+		case old[part] == nil && bad[part] != nil && newIDs.Replace(string(bad[part])) == string(current[part]):
+			edits-- // whether this is corrected depends only on the objects that it refers to
 		}
 	}
 

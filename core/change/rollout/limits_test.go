@@ -81,8 +81,6 @@ func TestTurnOfADestructionEndsWithTheAnswerOfThePlatform(t *testing.T) {
 	s.ExpectJSON(s.Viewer().Progress(s.Rollout(id)), "still on the platform: the disk is busy")
 	s.Expect(control(s, id, rollout.VerbRetry), "running", counts{Running: 1, Pending: 1})
 	answer(provisioning.DriverResult{})
-	s.Lead()
-	control(s, id, rollout.VerbResume)
 	answer(provisioning.DriverResult{})
 	s.Expect(id, "succeeded", counts{Succeeded: 2})
 }

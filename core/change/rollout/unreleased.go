@@ -150,12 +150,14 @@ func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHo
 	// A host that is failing these revisions must also finish its failed tasks, unless the rollout takes them back.
 	isFailing := row.Failing == model.FailingThis
 	retry := isFailing && !ro.Reverts
+
+	// A return to an earlier time can deliver the very state that the host is failing.
+	hasFailedBefore := row.State == model.RolloutFailed || (isFailing && delivery.HasFailedReplaced(tx, ro, row.HostID))
 	if err := delivery.TakeTurn(tx, ro, row.HostID, retry); err != nil {
 		return err
 	}
 
 	changes := changesOfTurn(tx, &row)
-	hasFailedBefore := row.State == model.RolloutFailed
 	if len(changes) == 0 && (retry || hasFailedBefore) && hasFailures(tx, row.HostID) {
 		return errors.New(cmp.Or(plan.HostDecisionReason(tx, row.HostID),
 			"it still has failed tasks, and nothing in this rollout repairs them: see muster host show"))

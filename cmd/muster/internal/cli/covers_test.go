@@ -35,6 +35,7 @@ func uncovered() map[string]string {
 		"hosts.run":                         "muster run asks for it as rollouts.start",
 		"rollouts.live.show":                "needs a command that is running: TestCommandsShowBoundedOutputAndLeaveTheHostAlone",
 		"sites.compare":                     "needs a site directory: TestSiteIsOneRolloutWithOneChangePerHost",
+		"sites.export":                      "muster export asks for it",
 		"sites.apply":                       "needs a site directory: TestSiteIsOneRolloutWithOneChangePerHost",
 		"organizations.usage.list":          "for those who may not read /usage/: TestAdministratorOfAnOrganizationListsOnlyItsUsage",
 		"sites.list":                        "muster plan and muster apply ask for it",

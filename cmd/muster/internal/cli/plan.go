@@ -249,7 +249,11 @@ func writeRepairs(b *strings.Builder, p *model.Plan) {
 
 // writePlanCounts says how many hosts would change, and how many of them the plan is based on.
 func writePlanCounts(b *strings.Builder, p *model.Plan) {
-	fmt.Fprintf(b, "%s would receive changes.\n", hostCount(max(p.Count-p.Observed, 0)))
+	// Most repairs are planned only in their hosts' turns, so they are not counted.
+	if p.Count > 0 || len(p.Repairs) == 0 {
+		fmt.Fprintf(b, "%s would receive changes.\n", hostCount(max(p.Count-p.Observed, 0)))
+	}
+
 	if p.Observed > 0 {
 		fmt.Fprintf(b, "%s would only be compared with the desired state.\n", model.Quantity(p.Observed, "observed host"))
 	}

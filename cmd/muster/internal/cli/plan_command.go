@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -78,6 +79,8 @@ func planDirectory(s *session) error {
 
 	switch {
 	case !s.on("detailed-exitcode"):
+	case len(c.plan.Repairs) > 0 && len(c.plan.Site.Differences) == 0:
+		return cmp.Or(s.checkSiteApplied(c.local.Organization, c.local.Site), errDifferences)
 	case c.differs():
 		return errDifferences
 	default:
@@ -117,6 +120,10 @@ func printSitePlan(s *session, c *comparison) error {
 		flags := "--plan " + c.plan.ID
 		for _, host := range c.request.Destroy {
 			flags = "--destroy " + model.ShellWord(host) + " " + flags
+		}
+
+		if s.on("no-repair") {
+			flags = "--no-repair " + flags
 		}
 
 		text += "\nTo apply exactly this, run muster apply with " + output.OneLine(flags) + "\n"

@@ -92,8 +92,8 @@ func (s *session) callTrackChange(op client.Op) error {
 	}
 
 	s.revisions.known.Title = change.Title
-	if change.Rollout == "" && !s.isWaiting {
-		s.note("No host needs a change.")
+	if change.Rollout == "" && !s.rollout.HasChanges() {
+		s.note("%s", output.OneLine(change.Title+". No host receives a new change."))
 	}
 
 	return nil

@@ -67,19 +67,18 @@ func TestPromotionHotfixAndRevertFromGit(t *testing.T) {
 	expectPrinted(e.shell, "revision show "+fix, "hotfix", "Alpha", fixCommit, "Raise the upload limit")
 
 	e.git("switch", "main")
+	e.expect("promote Alpha --yes --detach", exitConflict, "--override "+fix)
 	e.git("merge", "-X", "ours", "hotfix", "-m", "Merge")
 	e.edit("applications/web.yaml", "${port}\n", "${port} limit\n")
 	merge := e.commit("Merge branch 'hotfix'")
 	e.expectWhile(hosts.Settle, apply, exitDone, "Alpha  waiting for promotion")
 	tuesday := e.db.Local().Now()
 
-	e.expect("promote Alpha --canary h00 --yes --detach", exitConflict,
-		"If Dev includes that whole fix, add --override "+fix)
 	e.asks = true
-	e.expect("promote Alpha --override "+fix+" --detach", exitUsage, "--yes")
+	e.expect("promote Alpha --detach", exitUsage, "--yes")
 	e.asks = false
 	hosts.SetOnline("h01", false)
-	e.expectWhile(hosts.Settle, "promote Alpha --canary h00 --yes --override "+fix, exitWaitOver,
+	e.expectWhile(hosts.Settle, "promote Alpha --canary h00 --yes", exitWaitOver,
 		"Alpha  released to 1 host; h01 will catch up\n")
 	expectPrinted(e.shell, "promote -o json", merge)
 
@@ -206,7 +205,7 @@ func TestUnfinishedPromotionIsNamed(t *testing.T) {
 	e.ok("promote Alpha --canary h00 --yes --override " + e.newestRevision() + " --detach")
 	hosts.Settle()
 	expectPrinted(e.shell, "promote", "Unfinished in Alpha: Promote", "stopped", "commit "+commit[:7])
-	e.expect("promote Alpha --yes --detach", exitConflict, "has not succeeded on all hosts of Alpha")
+	e.expectWhile(hosts.Settle, "promote Alpha --yes", exitTasksFailed, "Alpha/h00  retry")
 	expectPrinted(e.shell, "rollout cancel --detach", "the next promotion is refused")
 
 	e.edit("muster.yaml", "broken", "hi")
@@ -217,11 +216,11 @@ func TestUnfinishedPromotionIsNamed(t *testing.T) {
 	e.ok("promote Alpha --yes --detach")
 	hosts.Settle()
 	expectPrinted(e.shell, "promote", "Unfinished in Alpha: Promote")
-	e.expect("promote Alpha --yes --detach", exitConflict, "has not succeeded on all hosts of Alpha")
+	e.expect("promote Alpha --yes", exitWaitOver, "not applied yet on Alpha/h01")
 
 	hosts.SetOnline("h01", true)
 	hosts.Settle()
-	e.expect("promote Alpha --yes --detach", exitConflict, "Alpha has everything that Dev has released")
+	e.expect("promote Alpha --yes", exitDone, "Nothing to promote to Alpha")
 	if listed := e.ok("promote"); strings.Contains(listed, "Unfinished") {
 		t.Errorf("promote prints %q after the rollout has succeeded", listed)
 	}

@@ -143,7 +143,7 @@ func TestBrokenTemplateOfASiteStopsAtTheCanaryUntilItIsCorrected(t *testing.T) {
 			"applications/web.yaml", strings.Replace(webFile, "v1", "broken", 1))
 		e.ok("apply " + e.folder + " --canary h00 --detach")
 		site.Settle()
-		e.expect("apply "+e.folder, exitTasksFailed, "the canary failed")
+		e.expectWhile(site.Settle, "apply "+e.folder, exitTasksFailed, "the canary failed")
 		site.ExpectFiles("h01")
 	}
 
@@ -168,6 +168,10 @@ func TestSiteIsPacedByTheWavesOfEachEnvironment(t *testing.T) {
 	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
 	site.ExpectWaves(4, 2)
+	expectPrinted(e.shell, "plan "+e.folder, "Dev/h00  retry")
+
+	site.Failing = nil
+	e.expectWhile(site.Settle, "apply "+e.folder, exitDone, "")
 	e.unchanged()
 }
 
@@ -339,7 +343,7 @@ func TestWaitFailsForAHostThatOnlyARoleOfTheSiteConcerns(t *testing.T) {
 	e.remove("applications/web.yaml")
 	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
-	e.expect("apply "+e.folder, exitTasksFailed, "failed on Dev/h00")
+	e.expect("apply --no-repair "+e.folder, exitTasksFailed, "failed on Dev/h00")
 }
 
 func TestNewSiteAndExampleApplyAsTheyAre(t *testing.T) {

@@ -55,7 +55,7 @@ func TestSiteIsNotAppliedWhileAHostHasItsCanceledRevision(t *testing.T) {
 	e.edit("muster.yaml", "bad", "hello")
 	advice := "is still on Dev/h00; next: muster revert " + e.newestRollout()
 	e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, advice)
-	e.expect("apply "+e.folder, exitTasksFailed, advice)
+	e.expect("apply --no-repair "+e.folder, exitTasksFailed, advice)
 
 	e.ok("revert --yes " + number + " --detach")
 	e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, "not all hosts have applied the site")

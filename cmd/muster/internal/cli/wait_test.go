@@ -284,19 +284,18 @@ func TestTimelineOmitsCanceledEditThatNeverArrived(t *testing.T) {
 	}
 }
 
-func TestRetryFailsUntilTheRolloutHasReachedAllHosts(t *testing.T) {
+func TestRetryContinuesUntilTheRolloutHasReachedAllHosts(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2)
 	site.Failing = []string{"h00"}
 	e.ok("setting set greeting hi --canary h00 --detach")
-	id := e.newestRollout()
 	site.Settle()
-	site.Failing = nil
-
-	e.expectWhile(site.Settle, "rollout retry", exitTasksFailed, "muster rollout resume "+id)
-	site.ExpectFiles("h00", "hi v1 80")
+	e.expectWhile(site.Settle, "rollout retry", exitTasksFailed, "h00")
 	site.ExpectFiles("h01")
-	e.expectWhile(site.Settle, "rollout resume "+id, exitDone, "")
+
+	site.Failing = nil
+	e.expectWhile(site.Settle, "rollout retry", exitDone, "2 changed")
+	site.ExpectFiles("h00", "hi v1 80")
 	site.ExpectFiles("h01", "hi v1 80")
 }
 
@@ -438,4 +437,21 @@ func TestUnconfirmedPauseIsNotDone(t *testing.T) {
 
 	e.ok("host create planned --env Dev --detach")
 	e.expect("host pause planned", exitDone, "")
+}
+
+func TestApplyingAgainRetriesTheCanaryAndContinues(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	site.Failing = []string{"h00"}
+	e.edit("muster.yaml", "hello", "hi")
+	e.expectWhile(site.Settle, "apply --canary h00 "+e.folder, exitTasksFailed, "h00")
+	expectPrinted(e.shell, "plan "+e.folder, "Dev/h00  retry", "Dev/h01  continue")
+
+	site.Failing = nil
+	e.expectWhile(site.Settle, "apply --no-repair "+e.folder, exitTasksFailed, "h00")
+	site.ExpectFiles("h01")
+
+	e.expectWhile(site.Settle, "apply --canary h00 "+e.folder, exitDone, "")
+	site.ExpectFiles("h01", "hi v1 80")
+	e.expect("plan --detailed-exitcode "+e.folder, exitDone, "")
 }
