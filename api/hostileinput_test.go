@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model/filetree"
 )
 
 // hostileBody is a malicious body for all routes that take a body of its kind.
@@ -193,6 +194,23 @@ func (w *hostileSite) tryHostileInput(t *testing.T) {
 	t.Run("texts", w.texts)
 }
 
+// forRoute adapts a body that is too large to the routes with higher limits.
+func (c hostileBody) forRoute(t *testing.T, name string) hostileBody {
+	// An archive may be larger than a file, so these routes read the large bodies, and find them invalid.
+	archiveErrors := map[string]string{"trees.content.set": "not a complete tar", "advisories.update": "not a zip file"}
+	switch {
+	case c.status != 413:
+	case archiveErrors[name] != "":
+		c.status = 400
+		c.want = archiveErrors[name]
+	case name == "sites.apply", name == "sites.compare":
+		c.body = zstandard(t, strings.Repeat(" ", filetree.MaxArchive+1))
+		c.headers = []string{"Content-Encoding", "zstd"}
+	}
+
+	return c
+}
+
 // bodies sends malicious bodies to every route that takes a body. The errors say what is wrong, and nothing changes.
 func (w *hostileSite) bodies(t *testing.T) {
 	kinds := map[string][]hostileBody{
@@ -202,8 +220,6 @@ func (w *hostileSite) bodies(t *testing.T) {
 		"file":   hostileFiles(t),
 	}
 
-	// An archive may be larger than a file, so these routes read the large bodies, and find them invalid.
-	archiveErrors := map[string]string{"trees.content.set": "not a complete tar", "advisories.update": "not a zip file"}
 	sent := map[string]int{}
 	for i, r := range spec.Routes() {
 		if !r.Built() || takes(r) == "" || r.Name == "account.identities.link" { // only for browser sessions
@@ -218,11 +234,7 @@ func (w *hostileSite) bodies(t *testing.T) {
 				continue
 			}
 
-			if want, isArchive := archiveErrors[r.Name]; isArchive && c.status == 413 {
-				c.status = 400
-				c.want = want
-			}
-
+			c = c.forRoute(t, r.Name)
 			a := w.send(r.Method, path, c.body, c.headers...)
 			sent[takes(r)]++
 			if a.Code == http.StatusNotImplemented && strings.HasPrefix(r.Name, "cluster.") {

@@ -62,7 +62,7 @@ func (c *call) scope(r state.Reader) (at scope, err error) {
 
 	at.org, err = lookup.OrganizationByName(r, name)
 	if err == nil {
-		at.grants = c.caller.grantsOf(r, at.org.ID)
+		at.grants = c.grantsIn(r, at.org.ID)
 
 		// Empty ids ask for the permissions at the organization itself.
 		at.permissions = at.grants.At("", "")

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -54,6 +55,7 @@ func siteOrganization(c *call, r state.Reader, at scope, viewer caller) site.Org
 
 		sub := operationCall(c, op)
 		sub.caller = viewer
+		sub.siteGrants = &org.Grants
 		at, err := sub.scope(r)
 		if err != nil {
 			return nil, err
@@ -63,6 +65,15 @@ func siteOrganization(c *call, r state.Reader, at scope, viewer caller) site.Org
 	}
 
 	return org
+}
+
+// grantsIn returns the caller's grants. The reads for a site all use one state, so they share one lookup.
+func (c *call) grantsIn(r state.Reader, orgID string) access.Grants {
+	if c.siteGrants != nil {
+		return *c.siteGrants
+	}
+
+	return c.caller.grantsOf(r, orgID)
 }
 
 // writeSitePart runs one of a site's operations with the permissions and checks of its endpoint.

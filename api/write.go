@@ -53,6 +53,8 @@ type writeState struct {
 	siteDigest string // digest of the operations that apply it
 	partOfSite bool   // the call is one of a site's changes, so it has no rollout of its own
 
+	siteGrants *access.Grants // nil unless the call is one of the reads for a site
+
 	siteWarnings []string // about the changed objects and settings that a site owns
 }
 

@@ -20,13 +20,13 @@ func TestNoOtherCodeReplacesFiles(t *testing.T) {
 		"agent/resource/users/removal.go",         // disables the crontab of a removed user
 		"agent/store.go",                          // sets a damaged file aside
 		"agent/upgrade/upgrade.go",                // installs a binary after its trial
-		"core/site/gitsource.go",                  // directories
 		"cluster/keys.go",                         // sets a damaged file aside
 		"cluster/storage/sink.go",                 // directories
 		"cluster/storage/walsegment.go",           // a file that raft-wal has created
 		"cmd/muster/internal/serve/backups.go",    // directories
 		"cmd/muster/internal/serve/clusterapi.go", // directories
 		"cmd/muster/internal/serve/node.go",       // directories
+		"core/site/gitsource.go",                  // directories
 		"internal/atomicfile/atomicfile.go",
 	}
 

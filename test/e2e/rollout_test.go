@@ -66,12 +66,13 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 
 	r.mark(false, "fail-web03", "fail-"+second)
 	before := len(r.runs())
-	r.run(3, "rollout retry", "run muster rollout resume")
-	if again := r.runs()[before:]; len(again) != 4 {
-		t.Errorf("the retry ran %q, want only the two failed hosts", again)
+	r.run(0, "rollout retry", "50 changed, 0 failed")
+	for _, line := range r.runs()[before:][:4] {
+		if !strings.HasSuffix(line, "web03") && !strings.HasSuffix(line, second) {
+			t.Errorf("the retry ran %q before the two failed hosts had finished", line)
+		}
 	}
 
-	r.run(0, "rollout resume", "50 changed, 0 failed")
 	r.checkRuns(5, 50, "web03", second)
 	r.run(0, "rollout list --since yesterday --actor admin", "Install shop", "Label tier=web")
 }
@@ -207,7 +208,7 @@ func TestStoppedReleaseHoldsLateHostsUntilItIsCorrected(t *testing.T) {
 	r.must(late[1].Start())
 	r.awaitMuster(0, "host list agent:online", "web02")
 
-	apply(4, "v2", "third", "--emergency outage", "web02", "is stopped")
+	apply(3, "v2", "third", "--emergency outage", "failed on production/web01", "web02", "is stopped")
 	expectFiles("shop-v1")
 
 	apply(0, "v3", "third", "")

@@ -82,10 +82,11 @@ hosts:`
 	try(true, "machine lock Prod/web2")
 	try(false, "apply SITE --destroy web2 --yes", "locked")
 	try(true, "machine unlock Prod/web2")
-	expectPages(3)
+	try(true, "machine show Prod/web3 -o json", "RUNNING")
+	expectPages(2) // web3 has lost its label, and with it the role
 	try(true, "apply SITE --destroy Prod/web2 --plan "+planID, "Prod/web2  its machine was destroyed")
 	try(false, "host show Prod/web2")
-	expectPages(2)
+	expectPages(1)
 
 	// The platform can only be deleted after its last machine.
 	try(true, "host retire Prod/web3 --destroy --yes")

@@ -80,7 +80,7 @@ func planDirectory(s *session) error {
 	switch {
 	case !s.on("detailed-exitcode"):
 	case len(c.plan.Repairs) > 0 && len(c.plan.Site.Differences) == 0:
-		return cmp.Or(s.checkSiteApplied(c.local.Organization, c.local.Site), errDifferences)
+		return cmp.Or[error](s.checkSiteApplied(c.local.Organization, c.local.Site), errDifferences)
 	case c.differs():
 		return errDifferences
 	default:

@@ -205,7 +205,9 @@ func TestUnfinishedPromotionIsNamed(t *testing.T) {
 	e.ok("promote Alpha --canary h00 --yes --override " + e.newestRevision() + " --detach")
 	hosts.Settle()
 	expectPrinted(e.shell, "promote", "Unfinished in Alpha: Promote", "stopped", "commit "+commit[:7])
+	hosts.Failing = []string{"h00"}
 	e.expectWhile(hosts.Settle, "promote Alpha --yes", exitTasksFailed, "Alpha/h00  retry")
+	hosts.Failing = nil
 	expectPrinted(e.shell, "rollout cancel --detach", "the next promotion is refused")
 
 	e.edit("muster.yaml", "broken", "hi")

@@ -138,15 +138,19 @@ func TestBrokenTemplateOfASiteStopsAtTheCanaryUntilItIsCorrected(t *testing.T) {
 	e.edit("applications/web.yaml", "v1", "${missing}")
 	e.refuses("", exitFailed, "would fail on Dev/h00")
 	e.edit("applications/web.yaml", "${missing}", "broken")
+
+	// A simulated agent doesn't remember the broken file when it retries the service.
+	site.Failing = []string{"h00"}
 	for _, port := range []string{"81", "82"} { // an edit that is not a correction stops there, too
 		e.writeSite("muster.yaml", strings.Replace(strings.Split(shopFile, "hosts:")[0], "80", port, 1),
 			"applications/web.yaml", strings.Replace(webFile, "v1", "broken", 1))
 		e.ok("apply " + e.folder + " --canary h00 --detach")
 		site.Settle()
-		e.expectWhile(site.Settle, "apply "+e.folder, exitTasksFailed, "the canary failed")
+		e.expectWhile(site.Settle, "apply "+e.folder, exitTasksFailed, "failed on Dev/h00")
 		site.ExpectFiles("h01")
 	}
 
+	site.Failing = nil
 	e.edit("applications/web.yaml", "broken", "v2")
 	e.ok("apply " + e.folder + " --detach")
 	site.Settle()

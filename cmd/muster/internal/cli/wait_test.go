@@ -455,3 +455,19 @@ func TestApplyingAgainRetriesTheCanaryAndContinues(t *testing.T) {
 	site.ExpectFiles("h01", "hi v1 80")
 	e.expect("plan --detailed-exitcode "+e.folder, exitDone, "")
 }
+
+func TestRepairDoesNotWaitForAnOfflineHost(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1)
+	site.Failing = []string{"h00"}
+	e.edit("muster.yaml", "hello", "hi")
+	e.expectWhile(site.Settle, "apply "+e.folder, exitTasksFailed, "h00")
+
+	site.Failing = nil
+	site.SetOnline("h00", false)
+	e.expectWhile(site.Settle, "apply "+e.folder, exitWaitOver, "continues when the agent reconnects")
+
+	site.SetOnline("h00", true)
+	site.Settle()
+	e.ok("plan --detailed-exitcode " + e.folder)
+}
