@@ -33,8 +33,8 @@ func rolloutCommand() command {
 		"their change.")
 	pause.waits = waitsNot
 	retry := control("retry", "Retry a rollout on the hosts where it failed",
-		`Other hosts are not touched. If the rollout has stopped before reaching them, the exit status is 3,
-and muster rollout resume continues it.`)
+		`If the rollout has stopped, it continues with its other hosts, in its own waves, as soon as
+the failed hosts have succeeded.`)
 	retry.flags = func(f *pflag.FlagSet) {
 		f.Bool("skip", false, "continue the run of a workflow without what has failed, or without the host that it waits for")
 	}
