@@ -32,7 +32,7 @@ func (s *site) addOrganizations(first, end int) {
 // not in them.
 func TestEveryReadCostsAtMostLinearlyInOrganizations(t *testing.T) {
 	t.Parallel()
-	const few = 30
+	const few = 33 // with fewer, account.MembershipsIn still lists the creator's groups, which is cheaper
 	w := newTwoOrganizations(t)
 	creator := testCaller{role: "creator", headers: []string{"Authorization", basicAuth("admin", adminPassword)}}
 	rival := testCaller{

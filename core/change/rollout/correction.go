@@ -120,7 +120,21 @@ func (s status) followsAnother(r state.Reader) bool {
 		}
 
 		other := load(r, ro)
-		return other.state() == model.RolloutRunning && !(Viewer{State: r}).isBlocked(other, other.holdingUp(r))
+		holders := other.holdingUp(r)
+		free := slices.DeleteFunc(slices.Clone(holders), func(row *model.RolloutHostRow) bool {
+			return awaitsFollower(r, row.HostID, id)
+		})
+		isDeadlocked := len(holders) > 0 && len(free) == 0
+		return other.state() == model.RolloutRunning && !isDeadlocked && !(Viewer{State: r}).isBlocked(other, free)
+	})
+}
+
+// awaitsFollower reports whether a host's next change is waiting for a rollout that has id in its After list.
+func awaitsFollower(r state.Reader, hostID, id string) bool {
+	first := agents.FirstOpen(r, hostID)
+	return first != nil && isUnsent(first) && slices.ContainsFunc(first.Rollouts(), func(key string) bool {
+		ro, ok := state.Get[model.RolloutRow](r, key)
+		return ok && slices.Contains(ro.After, id)
 	})
 }
 
