@@ -132,6 +132,6 @@ type MonitoringAlert struct {
 func (d *DriftRow) Title() string { return cmp.Or(d.Path, d.Name) }
 
 // IsOf reports whether the drift concerns the resource of a task.
-func (c *DriftRow) IsOf(task *Task) bool {
-	return task.AppID == c.AppID && task.Origin.Type == c.Type && task.Origin.Name == c.Name
+func (d *DriftRow) IsOf(task *Task) bool {
+	return task.AppID == d.AppID && task.Origin.Type == d.Type && task.Origin.Name == d.Name
 }
