@@ -30,7 +30,7 @@ type OutcomeScope struct {
 	// Environment is the name of the environment of a promotion or, with Site, of a hotfix.
 	Environment string
 
-	// Of is "organization", or an object such as "role:web". Its hosts count, including the hidden ones.
+	// The hosts of this object count, including the hidden ones. It is "organization", or one such as "role:web".
 	Of string
 	// Selector selects among the hosts that the caller may read. Hosts that Rollouts have edited don't count again.
 	Selector string
