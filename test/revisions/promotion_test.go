@@ -820,3 +820,17 @@ func TestRepeatedReturnToABadStateStopsAtTheFailedHost(t *testing.T) {
 		s.expectUntouched(s.p2, s.p3)
 	}
 }
+
+func TestReturnThatKeepsABadValueStopsAtTheFailedHost(t *testing.T) {
+	s := newStagedShop(t)
+	s.do(set(prod, "v", bad))
+	broken := s.now()
+	s.do(hotfix("Prod", setTemplate("motd", "M2")))
+	brokenWithM2 := s.now()
+	s.do(set(prod, "v", "v2"))
+	s.forget()
+	for _, at := range []time.Time{brokenWithM2, broken} {
+		s.expectState(s.do(revertTo(prod, at).with("batch=1")), model.RolloutStopped)
+		s.expectUntouched(s.p2, s.p3)
+	}
+}

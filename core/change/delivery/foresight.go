@@ -32,7 +32,7 @@ func UpcomingSecrets(tx *state.Tx, hostID string) (uses []plan.SecretUse, err er
 				continue
 			}
 
-			if _, err := takeTurn(tx, u, hostID, false); err != nil {
+			if _, err := takeTurn(tx, u, hostID, nil); err != nil {
 				return err
 			}
 		}
@@ -88,7 +88,11 @@ func ListedHosts(r state.Reader, ro *model.RolloutRow) (ids []string, err error)
 func PlanAhead(tx *state.Tx, hostID string) error {
 	for _, u := range state.Created[model.UnreleasedRow](tx) {
 		ro, _ := state.Get[model.RolloutRow](tx, u.Key())
-		retry := !ro.Reverts && FailingIn(tx, ro, hostID) == model.FailingThis
+		var retry []string
+		if FailingIn(tx, ro, hostID) == model.FailingThis {
+			retry = ChangesToRetry(tx, ro, hostID)
+		}
+
 		if _, err := takeTurn(tx, u, hostID, retry); err != nil {
 			return err
 		}

@@ -186,7 +186,7 @@ func sharesOnceCommand(tx *state.Tx, u *model.UnreleasedRow, hosts []string) (sh
 	seen := map[string]bool{}
 	for _, id := range hosts[:min(len(hosts), maxDirect)] {
 		err := tx.RunAndDiscard(func() error {
-			change, err := takeTurn(tx, u, id, false)
+			change, err := takeTurn(tx, u, id, nil)
 			if change == nil {
 				return err
 			}

@@ -477,7 +477,7 @@ func FindHosts(tx *state.Tx, u *model.UnreleasedRow) ([]string, error) {
 
 	for _, id := range affected {
 		err := tx.RunAndDiscard(func() error {
-			change, err := takeTurn(tx, u, id, false)
+			change, err := takeTurn(tx, u, id, nil)
 			if change != nil {
 				failing = append(failing, id)
 			}
@@ -563,9 +563,9 @@ func turnMove(r state.Reader, u *model.UnreleasedRow, hostID string) *move {
 	})
 }
 
-// TakeTurn moves a host's view to include the revisions of an open rollout, and plans its change. If retry is set, the
-// change also finishes what has failed on the host. OwnChanges returns the change, if there is one.
-func TakeTurn(tx *state.Tx, ro *model.RolloutRow, hostID string, retry bool) error {
+// TakeTurn moves a host's view to include the revisions of an open rollout, and plans its change. That also finishes
+// the failed changes whose IDs are in retry. OwnChanges returns the change, if there is one.
+func TakeTurn(tx *state.Tx, ro *model.RolloutRow, hostID string, retry []string) error {
 	u, ok := state.Get[model.UnreleasedRow](tx, ro.Key())
 	if !ok || !u.Open {
 		return nil
@@ -580,7 +580,7 @@ func TakeTurn(tx *state.Tx, ro *model.RolloutRow, hostID string, retry bool) err
 	return stopWaiting(tx, hostID)
 }
 
-func takeTurn(tx *state.Tx, u *model.UnreleasedRow, hostID string, retry bool) (*model.Change, error) {
+func takeTurn(tx *state.Tx, u *model.UnreleasedRow, hostID string, retry []string) (*model.Change, error) {
 	// Deferred plans depend on the host's position, so they go first.
 	if err := CatchUp(tx, hostID); err != nil {
 		return nil, err
@@ -595,20 +595,22 @@ func takeTurn(tx *state.Tx, u *model.UnreleasedRow, hostID string, retry bool) (
 		return nil, err
 	}
 
-	p := hostPlanner{tx: tx, hostID: hostID}
-	if retry {
-		p.retry = changesToRetry(tx, hostID)
-	}
-
+	p := hostPlanner{tx: tx, hostID: hostID, retry: retry}
 	err := p.plan(m)
 	return p.change, err
 }
 
-// changesToRetry returns the IDs of the failed changes that a host must finish before it has passed unreleased
-// revisions. A canceled change counts only if it was to deliver such revisions.
-func changesToRetry(r state.Reader, hostID string) (ids []string) {
+// ChangesToRetry returns the IDs of the failed changes that a host must finish in its turn in ro, if it is failing the
+// revisions that ro replaces. A canceled change counts only if it was to deliver unreleased revisions.
+//
+// A revert must get past unrelated failures. It still answers for the rollouts that it replaces, because a return to an
+// earlier time can keep the very value that the host is failing.
+func ChangesToRetry(r state.Reader, ro *model.RolloutRow, hostID string) (ids []string) {
+	own, ok := state.Get[model.UnreleasedRow](r, ro.Key())
 	for _, change := range plan.FailedChanges(r, hostID) {
-		if _, isUnreleased := state.Get[model.UnreleasedRow](r, change.Rollout); isUnreleased || !change.Canceled {
+		u, isUnreleased := state.Get[model.UnreleasedRow](r, change.Rollout)
+		isReplaced := ok && isUnreleased && slices.Contains(own.Replaces, u.Rollout)
+		if isReplaced || (!ro.Reverts && (isUnreleased || !change.Canceled)) {
 			ids = append(ids, change.ID)
 		}
 	}

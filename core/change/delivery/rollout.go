@@ -578,7 +578,7 @@ func awaitSuccessor(tx *state.Tx, ro, successor *model.RolloutRow, change *model
 	}
 
 	if u, ok := state.Get[model.UnreleasedRow](tx, successor.Key()); ok && onlyRevertsReleased(tx, u, ro) {
-		if _, err := takeTurn(tx, u, change.HostID, false); err != nil {
+		if _, err := takeTurn(tx, u, change.HostID, nil); err != nil {
 			return err
 		}
 	}

@@ -147,18 +147,20 @@ func (w World) giveTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHo
 // startTurn gives a host its turn in a rollout of unreleased revisions. In one commit, it moves the host's view, plans
 // its change and creates the order, so that no value waits for an agent while it can still be canceled.
 func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHostRow) error {
-	// A host that is failing these revisions must also finish its failed tasks, unless the rollout takes them back.
+	// A host that is failing these revisions must also finish its failed tasks.
 	isFailing := row.Failing == model.FailingThis
-	retry := isFailing && !ro.Reverts
+	hasFailedBefore := row.State == model.RolloutFailed
+	var retry []string
+	if isFailing {
+		retry = delivery.ChangesToRetry(tx, ro, row.HostID)
+	}
 
-	// A return to an earlier time can deliver the very state that the host is failing.
-	hasFailedBefore := row.State == model.RolloutFailed || (isFailing && delivery.HasFailedReplaced(tx, ro, row.HostID))
 	if err := delivery.TakeTurn(tx, ro, row.HostID, retry); err != nil {
 		return err
 	}
 
 	changes := changesOfTurn(tx, &row)
-	if len(changes) == 0 && (retry || hasFailedBefore) && hasFailures(tx, row.HostID) {
+	if len(changes) == 0 && (len(retry) > 0 || hasFailedBefore) && hasFailures(tx, row.HostID) {
 		return errors.New(cmp.Or(plan.HostDecisionReason(tx, row.HostID),
 			"it still has failed tasks, and nothing in this rollout repairs them: see muster host show"))
 	}
