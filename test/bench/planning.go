@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -16,7 +17,6 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
-	siteformat "github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/poll"
@@ -120,47 +120,49 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 	return f.measureWithOpenRollout(ctx, r, cpus, memory)
 }
 
-// measureSitePlan applies a site that declares the fleet's applications and environment. It then reports the time for
-// the requests with which "muster plan" finds that site unchanged.
+// measureSitePlan applies a site with the fleet's applications and environment, and a role for all hosts. It then
+// reports how long "muster plan" takes to find that site unchanged.
 func (f *fleet) measureSitePlan(ctx context.Context, r *run) error {
 	if err := f.reset(ctx); err != nil {
 		return err
 	}
 
-	text := fmt.Sprintf("site: bench\nlibrary: [%s]\nenvironments: {%s: {settings: {unused: 1}}}\n",
-		strings.Join(fleetApps(), ", "), fleetEnv)
+	text := fmt.Sprintf("site: bench\norganization: %s\nlibrary: [%s]\nenvironments: {%s: {settings: {unused: 1}}}\n"+
+		"roles: {all: {hosts: '*', applications: [%[2]s]}}\n", fleetOrg, strings.Join(fleetApps(), ", "), fleetEnv)
 	dir := filepath.Join(r.dir, "declared")
-	if err := os.CopyFS(dir, fstest.MapFS{siteformat.SiteFile: {Data: []byte(text)}}); err != nil {
+	if err := os.CopyFS(dir, fstest.MapFS{"muster.yaml": {Data: []byte(text)}}); err != nil {
 		return err
 	}
 
-	tree, err := siteformat.ReadSite(dir, siteformat.SiteOptions{})
-	if err != nil {
-		return err
-	}
-
-	cl := f.clients[0]
-	req := model.SiteRequest{Site: tree.Site, Objects: tree.Encode(siteformat.Contents{})}
-	if _, err := cl.ApplySite(ctx, fleetOrg, req); err != nil {
-		return err
+	if out, err := f.muster(ctx, dir, "apply", "--yes", "--detach"); err != nil {
+		return fmt.Errorf("muster apply: %w: %s", err, out)
 	}
 
 	if err := f.planned(ctx); err != nil {
 		return err
 	}
 
-	start := time.Now()
-	if _, err := cl.CompareSite(ctx, fleetOrg, req); err != nil {
-		return err
+	var times []float64
+	for range 3 {
+		start := time.Now()
+		if out, err := f.muster(ctx, dir, "plan"); err != nil || !strings.Contains(out, "no differences") {
+			return errors.Join(err, fmt.Errorf("muster plan has printed %s", out))
+		}
+
+		times = append(times, time.Since(start).Seconds())
 	}
 
-	_, err = cl.DryRun().ApplySite(ctx, fleetOrg, req)
-	if tried, ok := errors.AsType[*client.PlanError](err); !ok || tried.Plan.Site.HasWrites {
-		return fmt.Errorf("the site is not unchanged: %w", err)
-	}
-
-	r.add(report.Against(rowFleetSite, time.Since(start).Seconds(), report.AtMost(2)))
+	r.log("planned the unchanged site in %.2f s", times)
+	r.add(report.Against(rowFleetSite, slices.Max(times), report.AtMost(2)))
 	return nil
+}
+
+// muster runs the command line for the site in dir, and returns what it has printed.
+func (f *fleet) muster(ctx context.Context, dir string, args ...string) (string, error) {
+	cmd := exec.CommandContext(ctx, filepath.Join(f.bin, "muster"), append(args, dir)...)
+	cmd.Env = []string{"HOME=" + dir, "MUSTER_SERVER=" + f.site.Nodes[0].API(), "MUSTER_API_KEY=" + f.apiKey}
+	out, err := cmd.CombinedOutput()
+	return string(out), err
 }
 
 // measureWithOpenRollout reports the cost of planning while a rollout holds back another setting from all hosts.
@@ -218,6 +220,7 @@ type fleet struct {
 	site     *site.Site
 	bin      string // directory with the built programs
 	hosts    int
+	apiKey   string
 	seed     *fleetseed.Offline // the state in which each measurement starts
 	clients  []*client.Client   // one for each node, with an API key
 	profiles []int              // port of --pprof, for each node
@@ -261,6 +264,7 @@ func (f *fleet) create(ctx context.Context) error {
 		}
 	}
 
+	f.apiKey = key.Token
 	for _, n := range f.site.Nodes {
 		wire := &http.Client{Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: 2 * otherClients}}
 		c, err := client.New(client.Config{URL: n.API(), AppKey: key.Token, RetryFor: 30 * time.Second, HTTP: wire})
