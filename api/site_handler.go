@@ -190,7 +190,9 @@ func finishSite(
 
 	isPartial := len(doc.Only) > 0
 	if !isPartial {
-		if err := revision.MarkMerged(tx, at.org.ID, doc.Site, doc.Merged); err != nil {
+		isApproved := c.gates.stored != nil && c.gates.stored.ApproverID != ""
+		mayDeploy := func(envID string) bool { return isApproved || at.grants.Throughout(envID).Has(model.PermDeploy) }
+		if err := revision.MarkMerged(tx, at.org.ID, doc.Site, doc.Merged, mayDeploy); err != nil {
 			return nil, err
 		}
 	}

@@ -551,7 +551,7 @@ func fieldMatches(key string, server, local any, exact bool) bool {
 	case isSetOnOneSide(key, server, local):
 		return false
 	case key == "value" || key == "schema":
-		return server == archive.Mask || local == archive.Mask || equal(server, local)
+		return local == archive.Mask || equal(server, local)
 	}
 
 	return matches(server, local)

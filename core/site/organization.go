@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
@@ -157,6 +158,10 @@ func (l *loader) readDocuments(o *Object) (err error) {
 		}
 	}
 
+	if l.interest != nil && o.unmasked != nil {
+		l.unmaskEmptyDefaults(o)
+	}
+
 	if l.interest != nil && o.Type.Settings && l.Grants.At(o.place()).Has(model.PermEdit) {
 		l.addHiddenSecrets(o)
 	}
@@ -166,6 +171,17 @@ func (l *loader) readDocuments(o *Object) (err error) {
 	}
 
 	return err
+}
+
+// unmaskEmptyDefaults lets the comparison see the secret defaults that are empty, as the library's are. Any other
+// default that the caller may not read differs from every value.
+func (l *loader) unmaskEmptyDefaults(o *Object) {
+	for name, parameter := range items(o.unmasked, "parameters") {
+		stored, _ := document.Parameter(l.State, l.Row.ID, idIn(o.Doc), name, lookup.Show{}) // zero if there is none
+		if value, err := ordered.Decode(stored.Value); err == nil && isEmpty(value) {
+			parameter.SetValueForKey("value", value)
+		}
+	}
 }
 
 // addHiddenSecrets adds the sealed secrets and the site's own secrets that a document omits because the caller may not

@@ -25,7 +25,7 @@ func readOwners(r state.Reader, orgID string, req model.SiteRequest) owners {
 	all := owners{foreign: set{}}
 	for _, row := range state.List[model.SiteRow](r, model.ObjectsOf(orgID)) {
 		if row.Name == req.Site {
-			all.record = *row
+			all.record = sites.Current(r, row)
 		} else {
 			maps.Copy(all.foreign, newSet(row.Objects))
 		}
@@ -191,14 +191,17 @@ func (o *Object) place() (envID, hostID string) {
 	return envID, hostID
 }
 
-// forgetDeleted removes the IDs that nothing on the server has from the site's record.
+// maxDeleted is how many IDs of deleted objects and settings a site's record keeps.
+const maxDeleted = 1000
+
+// forgetDeleted removes the IDs that nothing on the server has from the site's record. It waits until there are many,
+// or nothing else, because a revert can bring their objects back.
 func (c *Comparison) forgetDeleted(server *Tree) {
 	exists := newSet(server.ids())
 	maps.DeleteFunc(c.next.Fields, func(id string, _ []string) bool { return !exists[id] })
-	for _, id := range c.record.Objects {
-		if !exists[id] {
-			c.next.Lost = append(c.next.Lost, id)
-		}
+	deleted := slices.DeleteFunc(slices.Clone(c.record.Objects), func(id string) bool { return exists[id] })
+	if len(deleted) > maxDeleted || len(deleted) == len(c.record.Objects) {
+		c.next.Lost = append(c.next.Lost, deleted...)
 	}
 }
 

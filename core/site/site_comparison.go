@@ -71,8 +71,9 @@ func (org Organization) Compare(req model.SiteRequest) (*Comparison, error) {
 // decodeRequest returns the selected part of a request's site, and the base of its hotfix, which may be empty.
 func decodeRequest(org string, req model.SiteRequest) (local, base *Tree, err error) {
 	switch {
-	case len(req.Only)+len(req.Destroy) > maxListed:
-		return nil, nil, model.Errorf(model.Invalid, "only, destroy: specify at most %d together", maxListed)
+	case len(req.Only)+len(req.Destroy)+len(req.Merged)+len(req.Override) > maxListed:
+		return nil, nil, model.Errorf(model.Invalid,
+			"only, destroy, merged, override: specify at most %d together", maxListed)
 	case (req.Hotfix == "") != (req.Before == nil):
 		return nil, nil, model.Errorf(model.Invalid, "hotfix, before: specify both or neither")
 	case req.Hotfix != "" && (req.TakeOver || len(req.Only)+len(req.Destroy)+len(req.Exported) > 0):
@@ -395,7 +396,7 @@ func (o *Object) withoutContent() *Object {
 // fields that it has declared before. onServer has the server's objects by path.
 func (c *Comparison) withEmptyFields(o *Object, onServer map[string]*Object) *Object {
 	server := onServer[o.home]
-	if server == nil || (!o.whole && !c.owned.has(server)) {
+	if server == nil || (!o.whole && c.foreign.has(server)) {
 		return o
 	}
 

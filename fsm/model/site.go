@@ -189,6 +189,9 @@ type SiteRow struct {
 	// Fields has the fields that the site declares, by the IDs of the objects that it describes only in part. Every
 	// declared host has an entry, so that a comparison finds the site's hosts without reading the others.
 	Fields map[string][]string `json:"fields,omitempty"`
+	// FormerFields has the earlier entries of Fields that an apply has changed, by the ID of its revision. They count
+	// again if that revision is canceled or reverted.
+	FormerFields map[string]map[string][]string `json:"formerFields,omitempty"`
 }
 
 // Table names the table of sites.

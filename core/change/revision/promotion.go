@@ -153,9 +153,19 @@ func (p Promotion) CheckKeepsHotfixes(r state.Reader, source string, override []
 	return nil
 }
 
-// MarkMerged records that a site is being applied from a commit that contains the hotfixes with some commits.
-func MarkMerged(tx *state.Tx, orgID, site string, commits []string) error {
+// MarkMerged records that a site is being applied from a commit that contains the hotfixes with some commits. Only
+// the client can know that, so it counts only if the caller may deploy to the environment that will test the merge.
+func MarkMerged(tx *state.Tx, orgID, site string, commits []string, mayDeploy func(envID string) bool) error {
 	for _, track := range state.List[model.TrackRow](tx.Before(), model.ObjectsOf(orgID)) {
+		first := track.ID
+		for SourceOf(tx.Before(), first) != model.MainTrack {
+			first = SourceOf(tx.Before(), first)
+		}
+
+		if source := SourceEnvironment(tx.Before(), first); source == nil || !mayDeploy(source.ID) {
+			continue
+		}
+
 		for _, hotfix := range StandingOf(tx.Before(), track).Hotfixes {
 			if hotfix.Source.Site != site || !slices.Contains(commits, hotfix.Source.Commit) || isMerged(tx, hotfix) {
 				continue

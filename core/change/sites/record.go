@@ -5,6 +5,7 @@ package sites
 import (
 	"cmp"
 	"crypto/rand"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -105,7 +106,7 @@ func Record(tx *state.Tx, orgID string, doc model.SiteRequest, owned Ownership) 
 	slices.Sort(row.Objects)
 	row.Objects = slices.Compact(row.Objects)
 	row.Generated = owned.Generated
-	row.Fields = owned.Fields
+	replaceFields(tx, row, owned.Fields)
 	row.LastApply = model.SiteApply{
 		ID:         cmp.Or(doc.ID, strings.ToLower(rand.Text())),
 		Time:       model.FormatTime(tx.Now()),
@@ -114,6 +115,45 @@ func Record(tx *state.Tx, orgID string, doc model.SiteRequest, owned Ownership) 
 	}
 
 	return row.Site, state.Put(tx, row)
+}
+
+// Current returns a copy of a site's row in which the site again owns the fields that its undone revisions had cleared.
+// FormerFields keeps only the revisions that can still be undone.
+func Current(r state.Reader, stored *model.SiteRow) model.SiteRow {
+	row := *stored
+	row.Fields = map[string][]string{}
+	maps.Copy(row.Fields, stored.Fields)
+
+	row.FormerFields = map[string]map[string][]string{}
+	for revisionID, former := range stored.FormerFields {
+		switch revision, ok := state.Get[model.RevisionRow](r, model.RevisionKey(row.OrgID, revisionID)); {
+		case ok && (revision.Canceled || revision.RevertedBy != ""):
+			for id, fields := range former {
+				row.Fields[id] = model.Union(row.Fields[id], fields)
+			}
+		case ok:
+			row.FormerFields[revisionID] = former
+		}
+	}
+
+	return row
+}
+
+// replaceFields sets the fields that a site owns, and remembers the earlier ones for the transaction's revisions.
+func replaceFields(tx *state.Tx, row *model.SiteRow, fields map[string][]string) {
+	*row = Current(tx.Before(), row)
+	former := row.Fields
+	maps.DeleteFunc(former, func(id string, old []string) bool {
+		kept, ok := fields[id]
+		return ok && len(without(old, kept)) == 0
+	})
+
+	row.Fields = fields
+	for _, revision := range state.Created[model.RevisionRow](tx) {
+		if len(former) > 0 {
+			row.FormerFields[revision.ID] = former
+		}
+	}
 }
 
 // makeRoom ensures that an organization can have one more site. A site that owns nothing keeps its record, which still

@@ -14,7 +14,7 @@ import (
 // applyHotfix implements "muster apply --hotfix". It sends the edits between the applied commit from which the checkout
 // has branched and the checkout itself, and they change only one environment.
 func applyHotfix(s *session, c *comparison, env string) error {
-	if name := s.firstPassed([]string{"only", "take-over", "base", "destroy"}); name != "" {
+	if name := s.firstPassed([]string{"only", "take-over", "base", "destroy", "no-repair"}); name != "" {
 		return usagef("--hotfix cannot be combined with --%s, because it sends only the edits since an applied "+
 			"commit: omit one of them", name)
 	}

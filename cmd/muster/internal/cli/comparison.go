@@ -307,7 +307,7 @@ func lossesText(plan *model.Plan) string {
 	return b.String()
 }
 
-// printDifferences prints the losses and differences of a site's plan.
+// printDifferences prints the losses and differences of a site's plan. The formats for scripts add its repairs.
 func (s *session) printDifferences(plan *model.Plan) error {
 	if !s.out.IsDocument() && s.out.Format != "name" {
 		_, err := io.WriteString(s.out.W, differencesText(plan))
@@ -321,6 +321,15 @@ func (s *session) printDifferences(plan *model.Plan) error {
 
 	for _, d := range plan.Site.Differences {
 		items = append(items, model.ToJSON(d))
+	}
+
+	for _, repair := range plan.Repairs {
+		items = append(items, model.ToJSON(model.SiteDifference{
+			Action: string(repair.Kind),
+			Kind:   "host",
+			Path:   "environments/" + strings.Replace(repair.Host, "/", "/hosts/", 1),
+			Title:  repair.Host + ": " + repair.Reason,
+		}))
 	}
 
 	return s.printList(items, output.Columns("PATH", "path"))

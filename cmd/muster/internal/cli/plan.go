@@ -244,7 +244,9 @@ func writeRepairs(b *strings.Builder, p *model.Plan) {
 		fmt.Fprintf(b, "  and %d more\n", more)
 	}
 
-	b.WriteString("\n")
+	if p.Count > 0 {
+		b.WriteString("\n")
+	}
 }
 
 // writePlanCounts says how many hosts would change, and how many of them the plan is based on.

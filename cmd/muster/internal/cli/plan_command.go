@@ -23,13 +23,14 @@ changed. DIR defaults to the current directory.
 
 The plan first lists the applications that would be uninstalled and the secrets that would be
 deleted. It then marks objects that would be created with +, changed with ~, and deleted with -. It
-ignores what the site neither declares nor owns, and never shows secrets.
+ignores what the site neither declares nor owns, and never shows secrets. It fails if muster apply
+would be refused.
 
 With --detailed-exitcode, the exit status is also 2 while one of the site's rollouts is unfinished
 or failing on a host, and while a manual setting overrides the site's value.
 
--o markdown prints the plan as a comment for a pull request, and fails if muster apply would be
-refused. The last line contains the plan's ID, which you can pass to muster apply --plan.`,
+-o markdown prints the plan as a comment for a pull request. The last line contains the plan's ID,
+which you can pass to muster apply --plan.`,
 		example: "  muster plan\n" +
 			"  muster plan ./site --detailed-exitcode || echo differs\n" +
 			"  muster plan -o markdown > comment.md",
@@ -78,6 +79,11 @@ func planDirectory(s *session) error {
 	}
 
 	switch {
+	case c.refusal != nil && s.on("detailed-exitcode"):
+		s.note("warning: muster apply would be refused: %s", output.OneLine(c.refusal.Error()))
+		return errDifferences
+	case c.refusal != nil:
+		return fmt.Errorf("muster apply would be refused: %w", c.refusal)
 	case !s.on("detailed-exitcode"):
 	case len(c.plan.Repairs) > 0 && len(c.plan.Site.Differences) == 0:
 		return cmp.Or[error](s.checkSiteApplied(c.local.Organization, c.local.Site), errDifferences)
@@ -100,10 +106,6 @@ func (c *comparison) differs() bool {
 func printSitePlan(s *session, c *comparison) error {
 	if err := s.printDifferences(c.plan); err != nil {
 		return err
-	}
-
-	if c.refusal != nil {
-		s.note("warning: muster apply would be refused: %s", output.OneLine(c.refusal.Error()))
 	}
 
 	if !s.out.IsTabular() {

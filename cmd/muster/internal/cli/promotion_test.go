@@ -145,6 +145,26 @@ func TestHotfixNeverOmitsADeletion(t *testing.T) {
 	e.expect(hotfix, exitDone, "Alpha has this hotfix already")
 }
 
+func TestOnlyADeployerCanDeclareAHotfixMerged(t *testing.T) {
+	t.Parallel()
+	e, hosts, running := stagedShop(t)
+	apply := "apply " + e.folder
+	e.git("switch", "-c", "hotfix", running)
+	e.edit("applications/web.yaml", "v1", "fixed")
+	e.commit("Fix")
+	e.expect(apply+" --hotfix Alpha --no-repair", exitUsage, "cannot be combined with --no-repair")
+	e.expectWhile(hosts.Settle, apply+" --hotfix Alpha", exitDone, "")
+
+	e.git("switch", "main")
+	e.git("merge", "-s", "ours", "--no-ff", "hotfix", "-m", "Drop the fix")
+	e.newUser("eve", "authors").ok(apply + " --detach")
+	e.expect("promote Alpha --yes --detach", exitConflict, "this would replace hotfix")
+
+	e.git("commit", "--allow-empty", "-m", "Agree")
+	e.ok(apply + " --detach")
+	e.ok("promote Alpha --yes --detach")
+}
+
 func TestHotfixMustBeCommitted(t *testing.T) {
 	t.Parallel()
 	e, _, _ := stagedShop(t)

@@ -114,7 +114,7 @@ func TestApplyRefusesCheckoutWithoutLastAppliedCommit(t *testing.T) {
 	e.edit("applications/web.yaml", "v1", "v2")
 	e.commit("Edit the template")
 	e.refuses("", exitConflict, "from commit "+hotfix[:7]+" (Fix the greeting), which this checkout does not contain")
-	e.expect("diff "+e.folder, exitDone, "muster apply would be refused")
+	e.expect("diff "+e.folder, exitConflict, "muster apply would be refused")
 	e.expect("plan -o markdown "+e.folder, exitConflict, "does not contain")
 
 	// Having fetched the commit is not enough.

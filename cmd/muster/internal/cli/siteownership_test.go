@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/library"
 )
 
 // secondSite writes a site with one file next to the site shop.
@@ -213,6 +214,28 @@ func TestSealedKeyKeepsItsLastNewline(t *testing.T) {
 	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
 	site.ExpectFiles("h00", "BEGIN\nEND\n v1 80")
+}
+
+func TestAuthorCanEditASecretDefaultButNotGuessIt(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 0)
+	eve := e.newUser("eve", "authors")
+	e.edit("muster.yaml", "settings:\n", "library: ["+strings.Join(library.Names(), ", ")+"]\nsettings:\n")
+	e.ok("apply --detach " + e.folder)
+	eve.ok("plan --detailed-exitcode " + e.folder)
+
+	e.file("site/applications/db.yaml", "parameters: [{key: pw, value: hunter2, schema: {secret: true}}]")
+	e.ok("apply --detach " + e.folder)
+	right := eve.ok("plan -o json " + e.folder)
+	for _, edit := range [][2]string{{"hunter2", "hunter3"}, {"hunter3", "''"}} {
+		e.edit("applications/db.yaml", edit[0], edit[1])
+		if wrong := eve.ok("plan -o json " + e.folder); wrong != right || strings.Contains(wrong, "hunter") {
+			t.Errorf("the plans are\n%s\nand\n%s", right, wrong)
+		}
+
+		eve.ok("apply --detach " + e.folder)
+		e.ok("plan --detailed-exitcode " + e.folder)
+	}
 }
 
 func TestPlanSaysThatASecretChanges(t *testing.T) {

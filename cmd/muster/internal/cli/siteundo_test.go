@@ -35,7 +35,7 @@ func TestApplyDoesNotCreateCanceledObjectsAgain(t *testing.T) {
 		number := e.applyToCanary(site)
 		e.ok("rollout cancel --detach")
 		e.refuses("", exitConflict, what+" from revision "+number)
-		e.expect("diff "+e.folder, exitDone, "would be refused: ")
+		e.expect("diff "+e.folder, exitConflict, "would be refused: ")
 
 		// A corrected application needs no override.
 		if len(files) > 2 {
@@ -55,6 +55,7 @@ func TestSiteIsNotAppliedWhileAHostHasItsCanceledRevision(t *testing.T) {
 	e.edit("muster.yaml", "bad", "hello")
 	advice := "is still on Dev/h00; next: muster revert " + e.newestRollout()
 	e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, advice)
+	e.prints("plan -o json "+e.folder, exitDone, `"withdraw"`, "environments/Dev/hosts/h00")
 	e.expect("apply --no-repair "+e.folder, exitTasksFailed, advice)
 
 	e.ok("revert --yes " + number + " --detach")
@@ -140,4 +141,26 @@ func TestRefusalToPruneAnApplicationNamesTheRoleAndItsSite(t *testing.T) {
 	site.Settle()
 	e.remove("applications/motd.yaml")
 	e.refuses("", exitConflict, `the role "all" of site second assigns`)
+}
+
+func TestSiteStillOwnsWhatARevertBringsBack(t *testing.T) {
+	t.Parallel()
+	for _, hosts := range []string{"Dev/h00: {}", "{}"} {
+		e, _ := shop(t, 1, "roles.yaml", "old: {hosts: 'label.a:b'}")
+		apply := "apply --detach " + e.folder
+		e.file("site/hosts.yaml", "Dev/h00: {labels: {debug: 'yes'}}")
+		e.ok(apply)
+		e.file("site/hosts.yaml", hosts)
+		e.remove("roles.yaml")
+		e.ok(apply)
+		removal := e.newestRevision()
+		e.edit("muster.yaml", "hello", "hi")
+		e.ok(apply)
+
+		e.ok("revert --yes --detach " + removal)
+		e.prints("plan --detailed-exitcode "+e.folder, exitDifferences, `labels: {"debug":"yes"} -> {}`, "- role old")
+		e.ok(apply + " --override " + removal)
+		e.ok("host label Dev/h00 debug=yes --detach")
+		e.unchanged()
+	}
 }
