@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/core/change/delivery"
@@ -197,8 +198,16 @@ func finishSite(
 		}
 	}
 
-	repairs := rollout.RepairRequest{Site: doc.Site, Owns: compared.Owns(record), IsPartial: isPartial}
-	return record, startRepairs(c, tx, at, repairs)
+	awaitsPromotion := slices.ContainsFunc(state.Created[model.RevisionRow](tx), func(row *model.RevisionRow) bool {
+		return row.Waits
+	})
+
+	return record, startRepairs(c, tx, at, rollout.RepairRequest{
+		Site:      doc.Site,
+		Owns:      compared.Owns(record),
+		IsPartial: isPartial,
+		Handover:  rollout.HandoverOf(tx, at.org.ID, awaitsPromotion),
+	})
 }
 
 // describeCommit returns a suffix for the audit message of an apply, with its Git commit, author and message.

@@ -299,6 +299,50 @@ func TestOnlyAPromotionRepairsItsEnvironment(t *testing.T) {
 	s.expectFile("motd", "M1", s.p2)
 }
 
+func TestPromotionFollowsASiteThatCorrectsAValueOfStaging(t *testing.T) {
+	s := newStagedShop(t)
+	s.do(site(set(staging, "v", bad)))
+	s.do(site(set(org, "w", "w2")))
+	s.expectConflict(promote(prod), "has failed on")
+	s.do(apply(unset(staging, "v")))
+	s.do(promote(prod))
+	s.expectFile("web", "T1 v1 w2", s.machines...)
+}
+
+func TestManualWorkaroundInStagingProvesNothing(t *testing.T) {
+	s := newStagedShop(t)
+	s.do(site(set(org, "v", bad)))
+	s.do(set(staging, "v", "v2"))
+	s.expectConflict(promote(prod), "has failed on")
+}
+
+func TestApplyLeavesAFailureToThePromotionThatMayCorrectIt(t *testing.T) {
+	for _, waves := range []string{"batch=all", "batch=1"} {
+		t.Run(waves, func(t *testing.T) {
+			s := newStagedShop(t)
+			expectOutcome := func(want string) {
+				t.Helper()
+				if got := s.try(request{"GET", org + "/outcome?site=shop", nil}).body; !strings.HasPrefix(got, want) {
+					t.Fatalf("the outcome is %s, want %s", got, want)
+				}
+			}
+
+			s.do(apply(set(prod, "v", bad)).with(waves))
+			s.do(apply())
+			expectOutcome(`{"state":"failed"`)
+
+			correction := apply(set(prod, "v", "v2"), setTemplate("motd", "M2"))
+			s.expectRepairs(correction)
+			s.do(correction)
+			s.expectRepairs(apply())
+			expectOutcome(`{"state":"succeeded"`)
+
+			s.do(promote(prod))
+			s.expectFile("web", "T1 v2 w1", s.prodHosts()...)
+		})
+	}
+}
+
 func TestApplyRepeatsNeitherAnInterruptedScriptNorAMigration(t *testing.T) {
 	for reason, edit := range map[string]request{
 		"--skip-interrupted": motdWith("x", interrupted),

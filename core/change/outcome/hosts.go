@@ -30,6 +30,10 @@ func (h *host) isUpdating() bool {
 // judgeHosts judges everything but the scope's own rollouts.
 func (j *judge) judgeHosts() error {
 	j.sites = state.List[model.SiteRow](j.State, model.ObjectsOf(j.OrgID))
+	if j.scope.Site != "" && j.envID == "" {
+		j.handover = rollout.HandoverOf(j.State, j.OrgID, false)
+	}
+
 	selected, err := j.selectHosts()
 	if err != nil {
 		return err
@@ -199,7 +203,8 @@ func (j *judge) judgeFailures(h *host) bool {
 	counted := map[[2]string]bool{}
 	for subject, f := range failures {
 		change, _ := state.Find[model.Change](j.State, model.ChangeNumbered(h.Row.ID, f.Num)) // Failures has read it
-		counted[subject] = j.answersFor(h, f.AppID) || j.hasDelivered(h, change.Rollouts()...)
+		isHandedOver := j.handover.Covers(revision.TrackOf(j.State, h.Row.EnvID()), change.Created)
+		counted[subject] = j.answersFor(h, f.AppID) || (j.hasDelivered(h, change.Rollouts()...) && !isHandedOver)
 		if counted[subject] && (latest == nil || f.Num > latest.OrderNum) {
 			latest = change
 		}

@@ -38,6 +38,7 @@ type judge struct {
 
 	own       []*model.RolloutRow // the scope's rollouts and their successors
 	sites     []*model.SiteRow
+	handover  rollout.Handover          // nil unless the scope is an apply
 	hosts     map[string]*host          // all hosts of the organization, by ID
 	explained map[string]bool           // IDs of the hosts whose state a rollout or a host list accounts for
 	origins   map[string]rollout.Origin // by the rollout's key

@@ -147,7 +147,7 @@ func (j *judge) retryCommand(ro *model.RolloutRow) string {
 	case ro.Reverts:
 	case hasTrack && from.IsPromotion:
 		return "muster promote " + model.ShellWord(env.Name)
-	case !hasTrack && ro.Site != "":
+	case !from.IsHotfix && ro.Site != "":
 		return "muster apply"
 	}
 

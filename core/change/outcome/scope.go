@@ -181,7 +181,7 @@ func (j *judge) originOf(key string) rollout.Origin {
 
 // isDelivery reports whether the rollout with a key delivers work of the scope's environment, or else of its site.
 func (j *judge) isDelivery(key string) bool {
-	return j.isDeployment() && j.originOf(key).Includes(j.scope.Site, j.envID)
+	return j.isDeployment() && j.originOf(key).Includes(j.scope.Site, j.envID, j.handover)
 }
 
 // hasDelivered reports whether one of some rollouts is a delivery, and its result on a host is in the scope.

@@ -42,7 +42,7 @@ func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *
 		return nil, false, nil
 	}
 
-	if err := checkProven(tx.Before(), revision.SourceEnvironment(tx, track.ID), p.Promotes, req.Override); err != nil {
+	if err := checkProven(tx.Before(), revision.SourceEnvironment(tx, track.ID), p, req.Override); err != nil {
 		return nil, false, err
 	}
 
@@ -69,11 +69,11 @@ func CheckNothingWaits(r state.Reader, env *model.EnvironmentRow) error {
 
 // checkProven returns a Conflict error if a released revision is failing or unfinished on the hosts of an environment,
 // unless override has its number. A revision without waves is released before any host has tried it.
-func checkProven(r state.Reader, env *model.EnvironmentRow, rows []*model.RevisionRow, override []int) error {
+func checkProven(r state.Reader, env *model.EnvironmentRow, p revision.Promotion, override []int) error {
 	index := revision.NewIndex(r, env.OrgID)
 	passed := map[string]bool{} // hosts on which a later revision has succeeded, by ID
 	checked := map[string]bool{}
-	for _, row := range slices.Backward(rows) {
+	for _, row := range slices.Backward(p.Promotes) {
 		ro, ok := state.Get[model.RolloutRow](r, model.RolloutKey(row.OrgID, row.Rollout))
 		if !ok || checked[ro.ID] {
 			continue
@@ -81,7 +81,7 @@ func checkProven(r state.Reader, env *model.EnvironmentRow, rows []*model.Revisi
 
 		checked[ro.ID] = true
 		number := index.Number(row.ID)
-		if problem := load(r, ro).problemIn(r, env, passed); problem != "" && !slices.Contains(override, number) {
+		if problem := load(r, ro).problemIn(r, env, p, passed); problem != "" && !slices.Contains(override, number) {
 			return model.Errorf(model.Conflict, "revision %d %s: see muster rollout show %s. "+
 				"To promote it anyway, add --override %[1]d", number, problem, ro.ID)
 		}
@@ -92,7 +92,9 @@ func checkProven(r state.Reader, env *model.EnvironmentRow, rows []*model.Revisi
 
 // problemIn says why a rollout does not prove that its revisions work in an environment, or returns "". passed has the
 // hosts that have succeeded in a later rollout, and gains the ones that have succeeded in this one.
-func (s status) problemIn(r state.Reader, env *model.EnvironmentRow, passed map[string]bool) (problem string) {
+func (s status) problemIn(
+	r state.Reader, env *model.EnvironmentRow, p revision.Promotion, passed map[string]bool,
+) (problem string) {
 	if s.planning {
 		return "is still being planned"
 	}
@@ -108,7 +110,7 @@ func (s status) problemIn(r state.Reader, env *model.EnvironmentRow, passed map[
 		switch {
 		case row.State == model.RolloutSucceeded:
 			passed[row.HostID] = true
-		case row.State == model.RolloutFailed && !s.hasPassedLater(r, row, passed):
+		case row.State == model.RolloutFailed && !s.hasPassedLater(r, row, p, passed):
 			problem = "has failed on " + host
 		case row.State.Open() && (!isTried || !delivery.IsUnreachable(r, row.HostID)):
 			problem = cmp.Or(problem, "has not finished on "+host)
@@ -118,14 +120,24 @@ func (s status) problemIn(r state.Reader, env *model.EnvironmentRow, passed map[
 	return problem
 }
 
-// hasPassedLater reports whether a host that has failed a rollout has succeeded with the same revisions, or is in
-// passed.
-func (s status) hasPassedLater(r state.Reader, row *model.RolloutHostRow, passed map[string]bool) bool {
+// hasPassedLater reports whether a host that has failed a rollout is in passed, or has succeeded without the help of a
+// revision that the promotion leaves behind. A site's own values for the source environment don't count as such help.
+func (s status) hasPassedLater(
+	r state.Reader, row *model.RolloutHostRow, p revision.Promotion, passed map[string]bool,
+) bool {
 	if passed[row.HostID] {
 		return !hasFailures(r, row.HostID)
 	}
 
-	return s.isObsolete(r, row) && len(repairsOf(r, row)) > 0 && len(correctionsOf(r, row)) == 0
+	staysBehind := func(correction *model.RolloutRow) bool {
+		isOf := func(rev *model.RevisionRow) bool { return slices.Contains(correction.Revisions, rev.ID) }
+		isManual := cmp.Or(OriginOf(r, correction).Sites...) == ""
+		_, isUnreleased := state.Get[model.UnreleasedRow](r, correction.Key())
+		return slices.ContainsFunc(p.Remaining, isOf) || (isManual && !slices.ContainsFunc(p.Promotes, isOf)) ||
+			(isUnreleased && slices.Contains(revision.PositionOf(r, row.HostID), correction.ID))
+	}
+
+	return s.isObsolete(r, row) && len(repairsOf(r, row)) > 0 && !slices.ContainsFunc(correctionsOf(r, row), staysBehind)
 }
 
 // ReturnTo restores the state that a track had released at a time, and returns the rollout that delivers it. It cancels

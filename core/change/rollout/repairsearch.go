@@ -22,6 +22,7 @@ type RepairRequest struct {
 	Site      string
 	Owns      func(id string) bool // reports whether the applied part of the site has the object with an ID
 	IsPartial bool                 // only a part of the site is applied
+	Handover  Handover             // for a site
 	EnvID     string               // an environment with promoteFrom
 
 	Edits  *model.RolloutRow // the request's own rollout, or nil
@@ -84,7 +85,7 @@ func (p *Repairs) isOwn(ro *model.RolloutRow) bool {
 		})
 	}
 
-	return OriginOf(p.State, ro).Includes(p.Site, p.EnvID)
+	return OriginOf(p.State, ro).Includes(p.Site, p.EnvID, p.Handover)
 }
 
 // applicationsOn returns the IDs of the applications that the request repairs on a host.
@@ -248,6 +249,7 @@ func (p *Repairs) failedWork(host *model.HostRow, apps []string, failed []*model
 		isOwn := slices.ContainsFunc(rolloutsOf(p.State, change), p.isOwn) ||
 			slices.Contains(apps, plan.FailedTask(change).AppID)
 		switch reason := plan.DecisionReason(p.State, change); {
+		case p.Handover.Covers(revision.TrackOf(p.State, host.EnvID()), change.Created):
 		case !isOwn || change.Teardown || p.retrying[change.ID] || p.isTakenOver(change):
 		case reason != "":
 			p.leave(host, reason)
@@ -271,7 +273,8 @@ func (p *Repairs) isTakenOver(failed *model.Change) bool {
 
 func (p *Repairs) canceledWork(host *model.HostRow, apps []string, canceled []*model.UnreleasedRow) (ids []string) {
 	for _, u := range canceled {
-		ro := &model.RolloutRow{OrgID: u.OrgID, Revisions: u.Revisions} // the stored one may have expired
+		// The stored rollout may have expired.
+		ro := &model.RolloutRow{OrgID: u.OrgID, Revisions: u.Revisions, Created: u.Created}
 		isOwn := p.isOwn(ro) || (len(apps) > 0 && !p.IsPartial)
 		if isOwn && p.admit(host, model.RepairWithdraw, "rollout "+u.Rollout+" was canceled", u.Created) {
 			ids = append(ids, u.Rollout)
