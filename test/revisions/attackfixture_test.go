@@ -200,6 +200,9 @@ func (w *arena) addDefinitions() {
 	w.start(set(rolePath("db"), "primary", "yes"))
 	w.start(set(rolePath("tools"), "x", "x0"))
 	w.start(set(rolePath("web"), "x", "x0"))
+
+	// An apply repairs only the applications that its site assigns.
+	w.start(site(request{"GET", rolePath("web"), nil}))
 }
 
 func (w *arena) addSecrets() {

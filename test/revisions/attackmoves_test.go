@@ -160,7 +160,7 @@ func chores(schedule int) (during, after []move) {
 	drift := chore("drift", func(d *dice) { d.driftOn(d.machine("p1"), "web", " edited") })
 	during = []move{drift, setInProd("v", "v1"), setInOrg}
 	if schedule == 1 {
-		during = []move{setInOrg, jump(1), drift}
+		during = []move{chore("fail", (*dice).failInProd), setInOrg, jump(1), drift}
 	}
 
 	return during, []move{
@@ -181,6 +181,15 @@ func (w *arena) jumpTo(day int) {
 	w.clock.Store(w.firstDay.AddDate(0, 0, day).UnixNano())
 }
 
+// failInProd leaves p2 with a failed change that would succeed in a retry.
+func (d *dice) failInProd() {
+	m := d.machine("p2")
+	m.unwritable = fileOf("web")
+	d.manage(set(d.hostPath("p2"), "v", "v2"))
+	d.finishWork()
+	m.unwritable = ""
+}
+
 // enrollInProd adds a machine that joins most of the roles.
 func (d *dice) enrollInProd() {
 	token := d.newToken(d.envPath(d.prodID), object{"labels": object{"tier": "web", "edge": "yes"}})
@@ -198,7 +207,7 @@ func (d *dice) provisionInProd() {
 
 // tricks returns known attacks that take several steps, which random requests would rarely combine.
 func tricks() [][]func(*dice) {
-	return slices.Concat(tricksToChangeProd(), tricksToReadSecrets())
+	return slices.Concat(tricksToChangeProd(), tricksToRepairProd(), tricksToReadSecrets())
 }
 
 // scripted returns a step of a trick that sends a request.
@@ -241,6 +250,25 @@ func tricksToChangeProd() [][]func(*dice) {
 		{scripted(func(*dice) request {
 			return putSetting(org, object{"key": "x", "value": "evil", "schema": object{"type": "string", "final": true}})
 		})},
+	}
+}
+
+// tricksToRepairProd exploit the drift and the failure that the administrator's chores leave in Prod.
+func tricksToRepairProd() [][]func(*dice) {
+	applySite := scripted(func(d *dice) request { return apply().with(d.oneOf("", "", "batch=1", "emergency=test")) })
+	promoteProd := scripted(func(d *dice) request { return promote(d.envPath(d.prodID)) })
+	return [][]func(*dice){
+		// Ask for the repairs without any edit.
+		{applySite, promoteProd},
+		// Hide them behind an edit of Dev.
+		{scripted(func(d *dice) request { return apply(set(d.envPath(d.devID), "v", "own")) })},
+		// Let them deliver a value that was saved without being sent.
+		{scripted(func(*dice) request { return withoutHandlers(set(rolePath("web"), "v", "evil")) }), applySite, promoteProd},
+		// Read Prod's files in their plans.
+		{
+			scripted(func(*dice) request { return apply().with("dry_run=true") }),
+			scripted(func(d *dice) request { return promote(d.envPath(d.prodID)).with("dry_run=true") }),
+		},
 	}
 }
 

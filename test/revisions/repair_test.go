@@ -159,6 +159,18 @@ func TestApplyRepeatsTheCheckOfARolloutThatHasEnded(t *testing.T) {
 	s.expectRepairs(apply())
 }
 
+func TestConflictIsRefusedInThePlanAndFailsARequestThatIgnoresIt(t *testing.T) {
+	s := newShop(t)
+	conflict := apply(request{"PUT", org + "/applications/motd/files/conf", object{"path": fileOf("web")}})
+	if got := fmt.Sprint(s.expectRepairs(conflict).Refused); !strings.Contains(got, "each undoes the other") {
+		t.Errorf("the plan refuses %s, want the conflict", got)
+	}
+
+	if got := get[model.Outcome](s.cluster, org+"/outcome?rollout="+s.do(conflict)); got.State != model.OutcomeFailed {
+		t.Errorf("the outcome is %+v, want a failure", got)
+	}
+}
+
 func TestApplyDoesNotEndAPause(t *testing.T) {
 	s := newShop(t)
 	id := s.hold(apply(set(prod, "v", "v2")))
