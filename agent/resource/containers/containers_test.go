@@ -4,10 +4,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
@@ -118,5 +122,29 @@ func TestErrorsShowNoFormerVariables(t *testing.T) {
 	err := old.maskVariables(errors.New("db1 refuses hunter2"), map[string]string{"PW": "new", "HOST": "db1"})
 	if got := err.Error(); got != "db1 refuses ***" {
 		t.Errorf("the error is %q", got)
+	}
+}
+
+func TestOnlyAFailedPullIsAFailedDownload(t *testing.T) {
+	t.Parallel()
+	exit := func(stderr string) error { return &resource.ExitError{Code: 125, Stderr: stderr} }
+	for _, c := range []struct {
+		image      string
+		podman     error
+		isDownload bool
+	}{
+		{"a.org/b:1", exit("pinging container registry a.org: received unexpected HTTP status: 503"), true},
+		{"a.org/b:1", fs.ErrNotExist, false},
+		{"localhost/b:1", exit("database is locked"), false}, // it is inspected, not pulled
+	} {
+		m, err := sys.New(sys.Options{Before: func(sys.Op, string) error { return c.podman }})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		_, err = New(&textfile.Editor{Machine: m}, nil).resolve(t.Context(), &resourcetype.Container{Image: c.image})
+		if !errors.Is(err, c.podman) || resource.IsDownloadError(err) != c.isDownload {
+			t.Errorf("resolve = %v, want %v, for which IsDownloadError is %t", err, c.podman, c.isDownload)
+		}
 	}
 }

@@ -243,7 +243,8 @@ func (p apk) commit(ctx context.Context, t transaction) error {
 	}
 
 	// A package's script can also miss a file, so that message only suggests an outdated index.
-	err = unfetchedIf(err, "apk update", "404", "HTTP 5", "try again later", "network error", "could not connect", "DNS")
+	err = unfetchedIf(err, "apk update", "HTTP 404", "HTTP 5", "try again later", "network error", "could not connect",
+		"DNS", "timed out", "connection aborted", "Connection refused")
 	if isNotAvailable(err) {
 		return err
 	}
