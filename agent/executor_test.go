@@ -7,6 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/executables"
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -99,6 +102,30 @@ func testStepTimesOut(t *testing.T) {
 	s.send(s.order(1, apply("files", "/slow", "1")))
 	if out := s.outcome("order-1"); !strings.Contains(out[0].Error, "not finished within 1ms") {
 		t.Errorf("%+v", out[0])
+	}
+}
+
+func TestScriptThatTimesOutIsReportedAsInterrupted(t *testing.T) {
+	t.Parallel()
+	m, err := sys.New(sys.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for args, want := range map[string]wire.Status{
+		`{"argv": ["false"]}`:                         wire.StatusError,
+		`{"argv": ["sleep", "600"], "timeout": 0.01}`: wire.StatusInterrupted,
+	} {
+		s := newTestAgent(t)
+		s.others = []resource.Type{executables.New(m, executables.Options{})}
+		s.start()
+
+		script := act("executables", "script", executables.Run)
+		script.Args = json.RawMessage(args)
+		s.send(s.order(1, script))
+		if got := s.outcome("order-1")[0]; got.Status != want {
+			t.Errorf("%s: the result is %+v, want %s", args, got, want)
+		}
 	}
 }
 
