@@ -9,9 +9,11 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 )
@@ -195,7 +197,7 @@ func (w *hostileSite) tryHostileInput(t *testing.T) {
 }
 
 // forRoute adapts a body that is too large to the routes with higher limits.
-func (c hostileBody) forRoute(t *testing.T, name string) hostileBody {
+func (c hostileBody) forRoute(name string) hostileBody {
 	// An archive may be larger than a file, so these routes read the large bodies, and find them invalid.
 	archiveErrors := map[string]string{"trees.content.set": "not a complete tar", "advisories.update": "not a zip file"}
 	switch {
@@ -204,11 +206,31 @@ func (c hostileBody) forRoute(t *testing.T, name string) hostileBody {
 		c.status = 400
 		c.want = archiveErrors[name]
 	case name == "sites.apply", name == "sites.compare":
-		c.body = zstandard(t, strings.Repeat(" ", filetree.MaxArchive+1))
-		c.headers = []string{"Content-Encoding", "zstd"}
+		// Compressed streams can be concatenated, so this exceeds the limit of a site in every encoding.
+		c.body = strings.Repeat(c.body, filetree.MaxArchive/(10<<20)+1)
 	}
 
 	return c
+}
+
+// TestOversizedSiteIsRefusedInEveryEncoding lowers the limit, so that it need not omit any body to save time.
+func TestOversizedSiteIsRefusedInEveryEncoding(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, func(c *api.Config) { c.MaxContent = 512 << 10 }).seed()
+	w := &hostileSite{
+		&twoOrganizations{site: s, handler: s.server.Config.Handler},
+		testCaller{headers: []string{"Authorization", basicAuth("admin", adminPassword)}},
+	}
+
+	bodies := slices.DeleteFunc(hostileBodies(t, "{", "[]"), func(c hostileBody) bool { return c.status != 413 })
+	bodies = append(bodies, hostileBody{"many values", strings.Repeat(",", 3<<20), nil, 413, "the site has more than"})
+	for _, path := range []string{"/organizations/acme/_apply", "/organizations/acme/_compare"} {
+		for _, c := range bodies {
+			if a := w.send("POST", path, c.body, c.headers...); a.Code != c.status || !strings.Contains(problem(a), c.want) {
+				t.Errorf("%s, %s: %d %.300s, want %d with %q", path, c.name, a.Code, a.Body, c.status, c.want)
+			}
+		}
+	}
 }
 
 // bodies sends malicious bodies to every route that takes a body. The errors say what is wrong, and nothing changes.
@@ -234,7 +256,7 @@ func (w *hostileSite) bodies(t *testing.T) {
 				continue
 			}
 
-			c = c.forRoute(t, r.Name)
+			c = c.forRoute(r.Name)
 			a := w.send(r.Method, path, c.body, c.headers...)
 			sent[takes(r)]++
 			if a.Code == http.StatusNotImplemented && strings.HasPrefix(r.Name, "cluster.") {

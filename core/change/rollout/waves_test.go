@@ -1,7 +1,9 @@
 package rollout_test
 
 import (
+	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -55,8 +57,10 @@ func TestWavesOfADeferredPlanStopAtTheLimit(t *testing.T) {
 	s.ExpectJSON(v.Hosts(ro, model.RolloutFailed), `"step":"2 of 2: Restart service nginx (web)"`)
 	s.ExpectJSON(s.HostDoc(s.IDs["h60"]), "is stopped")
 	s.Refused(model.Conflict, "you can resume", s.Control(id, rollout.VerbPause))
-	s.ExpectJSON(v.Preview(ro, rollout.VerbRetry, ""), `"selected":["Default/h01","Default/h08","Default/h14",`)
-	s.ExpectJSON(v.Preview(ro, rollout.VerbRetry, s.IDs["h08"]), `"selected":["Default/h08","Default/h14",`)
+
+	pending := strings.Join(slices.Concat(s.Names[14:50], s.Names[51:]), `","Default/`)
+	s.ExpectJSON(v.Preview(ro, rollout.VerbRetry, ""), `"selected":["Default/h01","Default/h08","Default/`+pending+`"]`)
+	s.ExpectJSON(v.Preview(ro, rollout.VerbRetry, s.IDs["h08"]), `"selected":["Default/h08","Default/`+pending+`"]`)
 	s.ExpectJSON(v.Preview(ro, rollout.VerbResume, ""), `"count":55`)
 
 	s.Failing = nil
@@ -64,11 +68,17 @@ func TestWavesOfADeferredPlanStopAtTheLimit(t *testing.T) {
 		return coretest.Err(rollout.Control(tx, ro, rollout.VerbRetry, s.IDs["h01"]))
 	})
 	s.Expect(id, "stopped", counts{Succeeded: 14, Failed: 1, Pending: 55})
-	s.ExpectWaves(1)
+
+	// The second retry repeats only h08. The rollout then continues in its own waves, and with its own limit.
+	s.Failing = []string{"h14", "h15"}
+	s.Expect(control(s, id, rollout.VerbRetry), "stopped", counts{Succeeded: 20, Failed: 2, Pending: 48})
+	s.ExpectWaves(1, 1, 7)
+
+	s.Failing = nil
 	revert, err := s.TryRevert(id, waves{Batch: model.BatchAll})
 	s.Must(err)
-	s.Expect(revert, "succeeded", counts{Succeeded: 15})
-	s.Expect(id, "reverted", counts{Succeeded: 14, Failed: 1, Canceled: 55})
+	s.Expect(revert, "succeeded", counts{Succeeded: 22})
+	s.Expect(id, "reverted", counts{Succeeded: 20, Failed: 2, Canceled: 48})
 	s.ExpectFiles("h50", "listen 81;", "listen 80;")
 	s.ExpectFiles("h60")
 	s.ExpectSync("h60", model.InSync)

@@ -147,6 +147,7 @@ func TestBrokenTemplateOfASiteStopsAtTheCanaryUntilItIsCorrected(t *testing.T) {
 		e.ok("apply " + e.folder + " --canary h00 --detach")
 		site.Settle()
 		e.expectWhile(site.Settle, "apply "+e.folder, exitTasksFailed, "failed on Dev/h00")
+		e.expect("apply --no-repair "+e.folder, exitTasksFailed, "before reaching Dev/h01, Dev/h02: the canary failed")
 		site.ExpectFiles("h01")
 	}
 
