@@ -85,11 +85,11 @@ func (c *Comparison) manualEdits() map[string]*model.RevisionRow {
 			break
 		}
 
-		if row.After == "" || row.Actor == "" || row.Canceled || row.EditsTrack() {
+		if row.Actor == "" || row.Canceled || row.EditsTrack() {
 			continue
 		}
 
-		for _, name := range revision.LoadDiff(c.org.State, row.OrgID, row.Before, row.After).Names() {
+		for _, name := range editedRows(c.org.State, row) {
 			setting, isSetting := state.Get[model.SettingRow](c.org.State, name.Key)
 			if c.recorded[name.Key] || (isSetting && c.mayName(c.org.State, setting)) {
 				edits[name.Key] = cmp.Or(edits[name.Key], row)
@@ -98,6 +98,35 @@ func (c *Comparison) manualEdits() map[string]*model.RevisionRow {
 	}
 
 	return edits
+}
+
+// editedRows names the rows that a revision has changed. The names may lack their tables.
+func editedRows(r state.Reader, row *model.RevisionRow) (names []state.RowName) {
+	if row.After != "" {
+		return revision.LoadDiff(r, row.OrgID, row.Before, row.After).Names()
+	}
+
+	// An action on a selection has no diff, but each host that it has edited records how to undo that.
+	for _, turn := range state.List[model.RolloutHostRow](r, model.ObjectsOf(model.RolloutKey(row.OrgID, row.Rollout))) {
+		if turn.Undo == nil {
+			continue
+		}
+
+		key := turn.HostID
+		if installed, _, err := lookup.ContextByName(r, row.OrgID, turn.HostID, turn.Undo.Application); err == nil {
+			key = installed.ID
+		} else if turn.Undo.Application != "" {
+			continue
+		}
+
+		if turn.Undo.Key != "" {
+			key = model.SettingKey(key, turn.Undo.Key)
+		}
+
+		names = append(names, state.RowName{Key: key})
+	}
+
+	return names
 }
 
 // undoneEdits says who has edited the parts of an object that the difference changes, and when. id is the object's ID.

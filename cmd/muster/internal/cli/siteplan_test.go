@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/core/host/machines"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -22,6 +23,8 @@ func TestApplyRemovesWhatItsPlanShows(t *testing.T) {
 	e.ok("apply --detach " + flags + planIn(t, e.ok("plan -o markdown "+flags)))
 	e.expectNames("setting list --role all")
 	e.expectNames("app list", "old", "web")
+	hosts.Settle()
+	hosts.ExpectFiles("h00", "hello v1 80")
 }
 
 func TestApplyClearsOnlyFieldsThatTheSiteHasDeclared(t *testing.T) {
@@ -62,6 +65,28 @@ func TestPlanNamesManualEdits(t *testing.T) {
 	e.edit("muster.yaml", "hello", "hi")
 	got := e.ok("plan " + e.folder)
 	if !strings.Contains(got, "admin changed setting port of environment Dev at 20") || strings.Count(got, "undoes") != 1 {
+		t.Errorf("the plan is:\n%s", got)
+	}
+}
+
+func TestPlanNamesTheAuthorOfAnEditOnASelection(t *testing.T) {
+	t.Parallel()
+	e, hosts := shop(t, 2)
+	const host = "{labels: {rack: a}, settings: {port: 81, spare: 1}, applications: {web: {settings: {greeting: own}}}}"
+	e.file("site/hosts.yaml", "Dev/h00: "+host+"\nDev/h01: "+host)
+	e.expectWhile(hosts.Settle, "apply "+e.folder, exitDone, "")
+
+	ray := e.newUser("ray", "users")
+	for _, line := range []string{"setting set port=82", "setting set greeting=hi --app web", "host label rack=b"} {
+		ray.ok(line + " -l name:h00 --detach")
+		hosts.Settle()
+	}
+
+	// Nobody else has touched the setting spare, or h01.
+	e.file("site/hosts.yaml", "Dev/h00: "+strings.Replace(host, "spare: 1", "spare: 2", 1)+
+		"\nDev/h01: "+strings.Replace(host, "81", "83", 1))
+	got := e.ok("plan " + e.folder)
+	if !strings.Contains(got, "ray changed setting port of host Dev/h00 at 20") || strings.Count(got, "ray changed") != 3 {
 		t.Errorf("the plan is:\n%s", got)
 	}
 }
@@ -124,6 +149,17 @@ func TestSiteOwnsTheExportedPlatformOfAHost(t *testing.T) {
 	e := newShell(t).fill().export()
 	if _, errs, code := e.run("apply --detach " + e.folder); code != exitDone || strings.Contains(errs, "become the owner") {
 		t.Errorf("exit status %d: %s", code, errs)
+	}
+
+	view := e.db.Local()
+	org, env := e.ids()
+	host, err := lookup.ByName[model.HostRow](view, env, "web2")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if attached, _, err := lookup.PlatformOf(view, org, host.ID); err != nil || lookup.SiteOf(view, org, attached.ID) == "" {
+		t.Errorf("no site owns the platform of web2: %v", err)
 	}
 }
 
