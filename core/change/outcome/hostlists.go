@@ -69,6 +69,10 @@ func (j *judge) judgeReader(setting model.OwnerKeys, reader delivery.ListReader)
 		return
 	}
 
-	c.next = hostCommand("host show")
+	// A failure has its own finding, with the cause and the command that resolves it.
+	if c.state != model.OutcomeFailed || h.Summary.Failure == nil || !j.isJudged(h) || !j.judgeFailures(h) {
+		c.next = hostCommand("host show")
+	}
+
 	j.add(c, reader.Reason, h.name())
 }

@@ -125,3 +125,19 @@ func TestRevertIgnoresAnEarlierFailureOfAHostListsReader(t *testing.T) {
 	settle()
 	e.expectWhile(settle, "revert --yes "+number, exitDone, "1 changed, 0 failed")
 }
+
+func TestRevertOfASecretIgnoresAFailedReaderInAnotherEnvironment(t *testing.T) {
+	t.Parallel()
+	e, hosts, settle := balancedShop(t, false)
+	e.ok("env create Prod")
+	e.ok("host move Dev/h01 Prod --detach")
+	e.ok("env edit Prod --promote-from Dev")
+	hosts.Failing = []string{"h00"}
+	e.ok("apply " + e.folder + " --detach")
+	settle()
+	e.prints("status", exitDone, "failed on Dev/h00: nginx does not start\n    Next: muster ")
+
+	number := revise(e.shell, "setting set greeting --env Prod --detach"+e.secretFile())
+	settle()
+	e.expectWhile(settle, "revert --yes "+number, exitDone, "1 changed, 0 failed")
+}
