@@ -296,7 +296,14 @@ func noteHostProblems(s *session, host *model.Host, hostParams map[string]string
 		}
 
 		s.noteFailures(change)
-		s.note("  to repeat what failed: muster rollout retry --change %d %s", num, host.Flags())
+
+		// The number is only needed if the change's rollout has expired, or can no longer be retried.
+		target := change.Rollout
+		if ro, err := s.cl.GetRollout(s.ctx, hostParams["org"], target); err != nil || !slices.Contains(ro.Actions, "retry") {
+			target = fmt.Sprint("--change ", num)
+		}
+
+		s.note("  to repeat what failed: muster rollout retry %s %s", target, host.Flags())
 	}
 
 	if host.Sync == model.SyncNotApplied && len(host.Failed) == 0 {

@@ -158,7 +158,8 @@ func TestSiteOwnsTheExportedPlatformOfAHost(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if attached, _, err := lookup.PlatformOf(view, org, host.ID); err != nil || lookup.SiteOf(view, org, attached.ID) == "" {
+	attached, _, err := lookup.PlatformOf(view, org, host.ID)
+	if err != nil || lookup.SiteOf(view, org, attached.ID) == "" {
 		t.Errorf("no site owns the platform of web2: %v", err)
 	}
 }
