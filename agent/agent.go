@@ -30,6 +30,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/agent/upgrade"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Defaults of Options.
@@ -524,7 +525,7 @@ func (a *Agent) handleOrder(o wire.Order) error {
 	}
 
 	log.Info("accepted an order", "steps", o.Steps())
-	wakeUp(a.wake)
+	sleep.Wake(a.wake)
 	return nil
 }
 
@@ -592,12 +593,4 @@ func (a *Agent) resourceType(name string) (resource.Type, error) {
 
 	slices.Sort(names)
 	return nil, fmt.Errorf("%w %q; it has: %s", errUnknownType, name, strings.Join(names, ", "))
-}
-
-// wakeUp signals ch, which has a buffer of one, without blocking.
-func wakeUp(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
 }

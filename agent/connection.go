@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -111,7 +112,7 @@ func (a *Agent) serveConnection(ctx context.Context, s *bus.Session) error {
 // stored. If the acknowledgment fails, the bus delivers the message again and the agent recognizes the duplicate.
 func (a *Agent) handleDelivery(ctx context.Context, d bus.Delivery) {
 	if err := a.Deliver(d.Body); err != nil {
-		sleep(ctx, redeliveryDelay)
+		sleep.For(ctx, redeliveryDelay)
 		if err := d.Nack(true); err != nil {
 			a.log.Debug("could not return a message to the queue", "error", err)
 		}

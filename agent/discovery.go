@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/atomicfile"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // TrustFirstUse is the Discovery.Trust that accepts the first cluster that responds, and no other afterwards.
@@ -143,7 +144,7 @@ func Discover(ctx context.Context, s *State, o EnrollOptions, d Discovery) error
 		}
 
 		// Up to 20% of jitter spreads the requests of machines that started together.
-		if !sleep(ctx, pause+rand.N(pause/5+1)) {
+		if !sleep.For(ctx, pause+rand.N(pause/5+1)) {
 			return ctx.Err()
 		}
 	}

@@ -36,6 +36,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // editRig is the rules of the orchestrator and an agent with the collections that work in a directory. It carries the
@@ -220,7 +221,7 @@ func (r *editRig) work() {
 	ctx, cancel := context.WithCancel(w.T.Context())
 	defer cancel()
 	go func() { // the bus answers after a risky change
-		for sleep(ctx, 700*time.Millisecond) {
+		for sleep.For(ctx, 700*time.Millisecond) {
 			r.agent.link.mu.Lock()
 			nonce := r.agent.link.nonce
 			r.agent.link.mu.Unlock()

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/atomicfile"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Intervals of enforcement.
@@ -208,7 +209,7 @@ func (e *enforcer) recordFinding(key string, f finding) {
 		e.notBefore = now.Add(gatherDelay)
 	}
 
-	wakeUp(e.a.wake)
+	sleep.Wake(e.a.wake)
 }
 
 // annotate adds the state of automatic correction to the alert that reports a drift check: whether the agent corrects

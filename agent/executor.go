@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // This file contains the executor, which runs orders. An order is a signed list of steps from the orchestrator, and a
@@ -455,7 +456,7 @@ func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for reported := 0; sleep(ctx, progressInterval); {
+		for reported := 0; sleep.For(ctx, progressInterval); {
 			if r := ex.result(); len(r.Outcomes) > reported {
 				reported = len(r.Outcomes)
 				if final := ex.finalSteps(); final < reported {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/atomicfile"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // sealingKeyLifetime is how long an agent uses a key for decrypting messages. Somebody who steals its disk cannot read
@@ -157,7 +158,7 @@ func (k *keyring) open(envelope []byte, kind wire.Kind, into any) error {
 		k.log.Warn("the new keys of the organization are not stored", "error", err)
 	}
 
-	wakeUp(k.changed)
+	sleep.Wake(k.changed)
 	return nil
 }
 
@@ -201,7 +202,7 @@ func (k *keyring) follow(answer wire.KeyAnswer) {
 
 		k.ca = pinnedDigest(k.dir, k.identity)
 		k.log.Info("the bus has a new CA", "ca", k.ca)
-		wakeUp(k.changed)
+		sleep.Wake(k.changed)
 	}
 }
 
@@ -225,7 +226,7 @@ func (k *keyring) replaceKeys() error {
 	}
 
 	k.log.Info("the agent has new keys")
-	wakeUp(k.changed)
+	sleep.Wake(k.changed)
 	return nil
 }
 
@@ -239,7 +240,7 @@ func (k *keyring) confirm(recorded wire.SealingKey) {
 	case !same && recorded.Serial >= k.sealing.Serial:
 		// The agent has lost that key, as when its machine returns to a snapshot.
 		k.use(k.sealing.next(recorded.Serial + 1))
-		wakeUp(k.changed)
+		sleep.Wake(k.changed)
 	}
 }
 

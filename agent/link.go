@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -125,7 +126,7 @@ func (a *Agent) pingOrchestrator(ctx context.Context, timeout time.Duration) err
 	l.mu.Unlock()
 
 	// A response calls l.answered, which cancels ctx and so ends the loop.
-	for ok := true; ok; ok = sleep(ctx, reachRepeat) && !l.failed() {
+	for ok := true; ok; ok = sleep.For(ctx, reachRepeat) && !l.failed() {
 		a.outbox.fetch(wire.Fetch{Agent: a.identity.Agent, Order: nonce})
 	}
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // publisher sends signed messages to the orchestrator. Publish returns nil once the broker has confirmed the
@@ -63,7 +64,7 @@ func (o *outbox) confirm(sequences []uint64) error {
 	}
 
 	if o.withheld {
-		wakeUp(o.wake)
+		sleep.Wake(o.wake)
 	}
 
 	return nil
@@ -84,7 +85,7 @@ func (o *outbox) resendOrder(order string) {
 		o.resend = append(o.resend, *r)
 	}
 
-	wakeUp(o.wake)
+	sleep.Wake(o.wake)
 }
 
 // setProgress queues a progress report for the running order, replacing one that has not been sent. nil discards it.
@@ -92,7 +93,7 @@ func (o *outbox) setProgress(r *wire.Result) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.progress = r
-	wakeUp(o.wake)
+	sleep.Wake(o.wake)
 }
 
 // fetch queues one request for contents. The request may be lost, so the caller repeats it until they have arrived.
@@ -100,7 +101,7 @@ func (o *outbox) fetch(f wire.Fetch) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.request = &f
-	wakeUp(o.wake)
+	sleep.Wake(o.wake)
 }
 
 // takeNotices returns and clears the progress and the request, if there are any.
@@ -121,7 +122,7 @@ func (o *outbox) requestSyncState(r wire.SyncRequest) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.resync = &r
-	wakeUp(o.wake)
+	sleep.Wake(o.wake)
 }
 
 // takeResync returns and clears the unanswered sync request, if there is one.

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/resourcetype/patch"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Patcher patches and reboots the whole machine. Package updates implements it.
@@ -332,7 +333,7 @@ func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r
 
 		r.Output = asJSON(resource.Output{Stdout: text}, r)
 		r.Changed = true
-	case !sleep(ctx, note.Uptime+args.Timeout()-uptime):
+	case !sleep.For(ctx, note.Uptime+args.Timeout()-uptime):
 		// This is the normal end of the first attempt: the shutdown stops the agent before the timeout.
 		return errStopping
 	default:
@@ -365,7 +366,7 @@ func (ex *execution) requestReboot(ctx context.Context, s step, note *rebootNote
 	a := ex.a
 
 	// Wait until the earlier steps have been reported, in case the machine stays down.
-	if s.num > 0 && !sleep(ctx, 2*progressInterval) {
+	if s.num > 0 && !sleep.For(ctx, 2*progressInterval) {
 		return errStopping
 	}
 
@@ -380,7 +381,7 @@ func (ex *execution) requestReboot(ctx context.Context, s step, note *rebootNote
 
 	a.log.Info("rebooting the machine", "order", ex.order.ID, "change", ex.order.ChangeNum)
 	err := a.patcher.Reboot(ctx)
-	if err != nil && !sleep(ctx, shutdownGrace) {
+	if err != nil && !sleep.For(ctx, shutdownGrace) {
 		return errStopping
 	}
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -36,7 +37,7 @@ func (a *Agent) handlePolicy(p wire.Policy) {
 		}
 	}
 
-	wakeUp(a.wake)
+	sleep.Wake(a.wake)
 }
 
 // accept replaces and stores the policy, the orchestrator's rules for which drift to correct. It ignores a policy that
@@ -74,7 +75,7 @@ func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
 	}
 
 	if !p.Rules.PausedUntil.Equal(old.Rules.PausedUntil) {
-		wakeUp(e.pauseChanged) // an early heartbeat confirms the new pause
+		sleep.Wake(e.pauseChanged) // an early heartbeat confirms the new pause
 	}
 
 	return rearmed

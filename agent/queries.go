@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Limits on queries. A worker waits until its response is sent, so these also bound the memory that answers take.
@@ -143,7 +144,7 @@ func (s *queries) reply(q wire.Query, a wire.Answer) (done <-chan struct{}) {
 	}
 
 	s.answers = append(s.answers, out)
-	wakeUp(s.agent.outbox.wake)
+	sleep.Wake(s.agent.outbox.wake)
 	return out.done
 }
 

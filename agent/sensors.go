@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // hostType is the resource type whose sensors are values of the machine itself.
@@ -115,12 +117,7 @@ func cpuLoad(ctx context.Context) (any, error) {
 		return nil, err
 	}
 
-	timer := time.NewTimer(cpuSampleTime)
-	defer timer.Stop()
-
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
+	if !sleep.For(ctx, cpuSampleTime) {
 		return nil, ctx.Err()
 	}
 

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Intervals of watching.
@@ -92,7 +93,7 @@ func (w *watch) scheduleCheck(id string, after time.Duration) {
 	}
 
 	w.due[id] = at
-	wakeUp(w.wake)
+	sleep.Wake(w.wake)
 }
 
 func (w *watch) scheduleChecks(ids []string, after time.Duration) {
@@ -132,7 +133,7 @@ func (w *watch) release(id string, check bool) {
 		return // the schedule stays as it is
 	}
 
-	wakeUp(w.wake)
+	sleep.Wake(w.wake)
 }
 
 // nextCheck returns the time until the next regular check of a resource.
@@ -160,7 +161,7 @@ func (w *watch) checker(want json.RawMessage) caller {
 }
 
 // idsChanged tells the watcher to read the ids from the store again.
-func (w *watch) idsChanged() { wakeUp(w.ids) }
+func (w *watch) idsChanged() { sleep.Wake(w.ids) }
 
 // run checks every watched resource once, and then whenever an event or its timer makes it due, until ctx ends.
 func (w *watch) run(ctx context.Context) {
@@ -190,7 +191,7 @@ func (w *watch) run(ctx context.Context) {
 		}
 
 		// listDue scans all resources, so don't call it for every event of a burst.
-		if !sleep(ctx, searchPause) {
+		if !sleep.For(ctx, searchPause) {
 			return
 		}
 	}
@@ -466,7 +467,7 @@ func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) erro
 	w.alerts[x.Resource] = alertRate{level: w.alerts[x.Resource].now() + 1, at: time.Now()}
 	w.mu.Unlock()
 	w.updateTimes(x.Resource, (*changeTimes).reported)
-	wakeUp(w.a.outbox.wake)
+	sleep.Wake(w.a.outbox.wake)
 	w.a.log.Info("a watched resource changed", "collection", x.Type,
 		"resource", x.Resource, "compliant", alert.Compliant)
 	return nil
@@ -503,7 +504,7 @@ func (w *watch) runWatcher(ctx context.Context) {
 	defer w.unsubscribe()
 	for {
 		if fresh, stopPrevious := w.resubscribe(ctx, watcher); stopPrevious != nil {
-			if !sleep(ctx, watchOverlap) {
+			if !sleep.For(ctx, watchOverlap) {
 				return
 			}
 
@@ -521,7 +522,7 @@ func (w *watch) runWatcher(ctx context.Context) {
 		}
 
 		// An order changes many ids in a row, so wait for more before subscribing again.
-		if !sleep(ctx, rewatchDelay) {
+		if !sleep.For(ctx, rewatchDelay) {
 			return
 		}
 	}
@@ -591,7 +592,7 @@ func (w *watch) startWatcher(ctx context.Context, watcher resource.Watcher, ids 
 
 			w.a.log.Warn("the event source of a collection failed; resources are still checked by timer",
 				"collection", w.c.Name(), "error", loggable(err), "retryIn", wait)
-			if !sleep(ctx, jitter(wait)) {
+			if !sleep.For(ctx, jitter(wait)) {
 				return
 			}
 
@@ -612,18 +613,6 @@ func (w *watch) watchOnce(ctx context.Context, watcher resource.Watcher, ids []s
 		}
 	}()
 	return watcher.Watch(ctx, ids, w.onEvent)
-}
-
-// sleep waits for d. It returns false if ctx ended first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
-	}
 }
 
 // jitterInterval returns a random duration between about 3/4 and 5/4 of d. It ends at a multiple of d/20, so that an

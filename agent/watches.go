@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // watches holds the watch of each resource type. A plugin's watch is created when it is first needed.
@@ -39,7 +40,7 @@ func (ws *watches) get(name string) *watch {
 	defer ws.mu.Unlock()
 	if c := ws.a.types.Get(name); c != nil && ws.byName[name] == nil {
 		ws.byName[name] = newWatch(ws.a, c)
-		wakeUp(ws.added)
+		sleep.Wake(ws.added)
 	}
 
 	return ws.byName[name]
@@ -103,7 +104,7 @@ func (ws *watches) watchAccounts(ctx context.Context) {
 			}
 		})
 
-		if !sleep(ctx, jitter(wait)) {
+		if !sleep.For(ctx, jitter(wait)) {
 			return
 		}
 

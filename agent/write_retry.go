@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Delays between attempts to write to a full disk.
@@ -33,7 +34,7 @@ func (a *Agent) retryWrite(ctx context.Context, write func() error) error {
 		}
 
 		a.log.Error("cannot write to the state directory; retrying", "error", err, "retryIn", wait)
-		if !sleep(ctx, wait) {
+		if !sleep.For(ctx, wait) {
 			return errStopping
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Consoles reaches the consoles of machines from any node. Its methods return Conflict if the machine currently has no
@@ -95,9 +96,7 @@ func showOutput(c *call, view *state.View, at scope) (any, error) {
 			return out, err
 		}
 
-		select {
-		case <-time.After(consolePoll):
-		case <-waiting.Done():
+		if !sleep.For(waiting, consolePoll) {
 			return out, nil
 		}
 	}
@@ -294,13 +293,8 @@ func acceptWebSocket(c *call) (*websocket.Conn, error) {
 
 // keepOpen sends pings until ctx ends, because proxies close idle connections.
 func keepOpen(ctx context.Context, socket *websocket.Conn) {
-	for {
-		select {
-		case <-time.After(streamIdle):
-			_ = socket.Ping(ctx) // if the connection is broken, reading fails too
-		case <-ctx.Done():
-			return
-		}
+	for sleep.For(ctx, streamIdle) {
+		_ = socket.Ping(ctx) // if the connection is broken, reading fails too
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // shares are this node's limited resources, which are divided fairly among callers and organizations. The field
@@ -237,10 +238,7 @@ func delayError(c *call) {
 	c.view = nil
 	c.endpoint = c.srv.endpoints[c.route.Name]
 	c.releaseSlots()
-	select {
-	case <-time.After(errorDelay):
-	case <-c.conn.Done():
-	}
+	sleep.For(c.conn, errorDelay)
 }
 
 // reserveTransfer waits for a slot to hold a large file in memory. The slot is held until the response is sent.

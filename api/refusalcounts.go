@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Limits of the refusals that one node records in one interval. Beyond a limit, refusals are still counted, but in a
@@ -197,15 +198,9 @@ func (s *Server) RecordRefusals(ctx context.Context) {
 		}
 	}
 
-	tick := time.NewTicker(refusalInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			flush(ctx, s.cfg.Timeout)
-		case <-ctx.Done():
-			flush(context.WithoutCancel(ctx), lastFlushTimeout)
-			return
-		}
+	for sleep.For(ctx, refusalInterval) {
+		flush(ctx, s.cfg.Timeout)
 	}
+
+	flush(context.WithoutCancel(ctx), lastFlushTimeout)
 }

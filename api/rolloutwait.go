@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // rolloutPause returns the minimum time between two counts of a rollout's pending changes. cost is how long the last
@@ -50,10 +51,7 @@ func awaitRollout(c *call, ids []string, index uint64) {
 			continue // the time is up, but report the latest progress
 		}
 
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		sleep.For(ctx, pause)
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/coder/websocket"
 	"golang.org/x/crypto/ssh"
@@ -27,6 +26,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/allow"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // SessionConn speaks SSH with a machine. Once Read has failed, Reason says why the session has ended, in at most 120
@@ -307,10 +307,8 @@ func relaySSH(c *call, view *state.View, at scope) (any, error) {
 
 		// Give the copy below time to finish, and then abort it, so that a client that does not read cannot keep the request
 		// open.
-		select {
-		case <-time.After(streamIdle):
+		if sleep.For(ctx, streamIdle) {
 			cancel()
-		case <-ctx.Done():
 		}
 	})
 

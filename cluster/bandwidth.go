@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // A leader on a slow link keeps committing, but too slowly for its clients. Late commits don't show the cause, because
@@ -49,7 +51,7 @@ func (n *Node) watchBandwidth(ctx context.Context, _ *Lead) error {
 	delay := healthInterval
 	for {
 		appended := n.raft.LastIndex()
-		if !pause(ctx, healthInterval) {
+		if !sleep.For(ctx, healthInterval) {
 			return ctx.Err()
 		}
 
@@ -63,7 +65,7 @@ func (n *Node) watchBandwidth(ctx context.Context, _ *Lead) error {
 			return nil
 		}
 
-		pause(ctx, delay)
+		sleep.For(ctx, delay)
 		delay = min(2*delay, maxMeasurementDelay)
 	}
 }

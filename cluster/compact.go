@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -52,22 +54,13 @@ func sendingLimit(usual, state uint64, lowOnDisk bool) uint64 {
 // compact takes a raft snapshot, which lets raft truncate the log, whenever isSnapshotDue says so. It runs on every
 // node until ctx ends. A failed snapshot is logged and retried at the next check.
 func (n *Node) compact(ctx context.Context) {
-	tick := time.NewTicker(compactCheck)
-	defer tick.Stop()
-
 	// Include the entries from before this start. An error means that the log was compacted concurrently, or is damaged,
 	// which raft reports.
 	if err := n.disk.CountGrowth(ctx); err != nil {
 		n.log.Debug("the size of the log is not known", "error", err)
 	}
 
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-
+	for sleep.For(ctx, compactCheck) {
 		bytes, entries := n.disk.Growth()
 		if !n.isSnapshotDue(bytes) {
 			continue

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/cluster/transport"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // comparisonRequest is the body of opCompare.
@@ -276,7 +277,7 @@ func (n *Node) compareRegularly(ctx context.Context) {
 			interval = min(interval, startComparisonInterval)
 		}
 
-		if !pause(ctx, interval) {
+		if !sleep.For(ctx, interval) {
 			return
 		}
 	}
@@ -298,7 +299,7 @@ func (n *Node) awaitComparisons(ctx context.Context, responded *sync.Map) {
 			return
 		}
 
-		if !pause(ctx, 10*time.Millisecond) {
+		if !sleep.For(ctx, 10*time.Millisecond) {
 			return
 		}
 	}

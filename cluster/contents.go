@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // The schedule of garbage collection.
@@ -28,7 +29,7 @@ func (n *Node) collectContents(ctx context.Context, lead *Lead) error {
 	delay := max(state.NextCollection(local).Sub(local.Now()), min(gcFirstDelay, interval))
 	var elapsed time.Duration // of the last collection
 	var lastLow time.Time
-	for ended := time.Now(); pause(ctx, min(interval, n.cfg.Timing.DiskCheck)); {
+	for ended := time.Now(); sleep.For(ctx, min(interval, n.cfg.Timing.DiskCheck)); {
 		if low, _ := n.clusterSpace(); low {
 			lastLow = time.Now()
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // diskChecker returns a periodic task that measures free space and updates whether the state refuses new data. If this
@@ -175,7 +176,7 @@ func (n *Node) checkDiskLag(ctx context.Context) {
 func (n *Node) watchDiskSpeed(ctx context.Context, _ *Lead) error {
 	lastIndex := n.raft.LastIndex()
 	var slowSince time.Time
-	for pause(ctx, healthInterval) {
+	for sleep.For(ctx, healthInterval) {
 		// Without a new write, the durations would only repeat an earlier finding.
 		index := n.raft.LastIndex()
 		if index == lastIndex {
@@ -238,7 +239,7 @@ func (n *Node) unlessStalled(ctx context.Context, request func(context.Context, 
 	p := &watchedProposer{Proposer: (*proposer)(n)}
 	watcher := time.AfterFunc(n.cfg.Timing.SlowWrite, func() {
 		for !n.isStalled() || n.raft.State() == raft.Leader || p.isProposing.Load() {
-			if !pause(ctx, healthInterval) {
+			if !sleep.For(ctx, healthInterval) {
 				return
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/muster-hq/muster/cluster/transport"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // peerDisconnected wakes watchLeaderProcess when the leader's last raft connection closes. Raft closes a connection
@@ -19,10 +20,7 @@ func (n *Node) peerDisconnected(k transport.Kind, p transport.Peer) {
 	}
 
 	if _, leader := n.raft.LeaderWithID(); leader == p.ServerID() {
-		select {
-		case n.leaderClosed <- struct{}{}:
-		default:
-		}
+		sleep.Wake(n.leaderClosed)
 	}
 }
 
@@ -51,7 +49,7 @@ func (n *Node) watchLeaderProcess(ctx context.Context) {
 				break
 			}
 
-			if !pause(ctx, wait) {
+			if !sleep.For(ctx, wait) {
 				return
 			}
 		}
@@ -102,7 +100,7 @@ func (n *Node) electEarly(ctx context.Context, gone string) {
 			return
 		}
 
-		if !pause(ctx, 10*time.Millisecond) {
+		if !sleep.For(ctx, 10*time.Millisecond) {
 			return
 		}
 	}
@@ -160,15 +158,5 @@ func (n *Node) reload(edit func(rc *raft.ReloadableConfig)) {
 	edit(&rc)
 	if err := n.raft.ReloadConfig(rc); err != nil {
 		n.log.Warn("raft's configuration could not be changed", "error", err)
-	}
-}
-
-// pause sleeps for d, and reports whether it did so without ctx ending.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }

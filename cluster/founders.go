@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // awaitFounders waits until all nodes expected by Bootstrap.Expect have a vote, then records that in node.json and
@@ -13,7 +14,7 @@ import (
 // a write acknowledged by that node alone would be lost with one disk.
 func (n *Node) awaitFounders(ctx context.Context) {
 	for len(n.otherVoters())+1 < n.cfg.Bootstrap.Expect {
-		if !pause(ctx, 50*time.Millisecond) {
+		if !sleep.For(ctx, 50*time.Millisecond) {
 			return
 		}
 	}
@@ -37,7 +38,7 @@ func (n *Node) checkFormed() error {
 
 // waitFormed waits until checkFormed returns nil. It returns false if ctx has ended.
 func (n *Node) waitFormed(ctx context.Context) bool {
-	for n.forming.Load() && pause(ctx, 10*time.Millisecond) {
+	for n.forming.Load() && sleep.For(ctx, 10*time.Millisecond) {
 	}
 
 	return ctx.Err() == nil

@@ -24,6 +24,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const tokenPrefix = "muster-join-1."
@@ -408,9 +409,7 @@ func join(ctx context.Context, cfg Config, self peerAddr, instance string) (*ide
 			errs = append(errs, fmt.Errorf("%s: %w", addr, err))
 		}
 
-		select {
-		case <-time.After(500 * time.Millisecond):
-		case <-ctx.Done():
+		if !sleep.For(ctx, 500*time.Millisecond) {
 			return nil, fmt.Errorf("joining the cluster: no member answered: %w", errors.Join(errs...))
 		}
 	}

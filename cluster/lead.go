@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Duty is a background task that runs only on the leader. It starts once the leader has opened its term, and must
@@ -335,10 +336,7 @@ func (n *Node) runDuty(ctx context.Context, lead *Lead, d NamedDuty) {
 			n.log.Error("a duty failed; restarting it", "duty", d.Name, "error", err)
 		}
 
-		select {
-		case <-ctx.Done():
-		case <-time.After(time.Second):
-		}
+		sleep.For(ctx, time.Second)
 	}
 }
 
@@ -457,7 +455,7 @@ func (n *Node) handOverOnce(ctx context.Context, successor string) error {
 
 	// Wait for the election to end, because the caller may be about to stop this node. The successor may need its vote,
 	// and the others could take the stop for a crash of their leader and start a second election.
-	for requested && !n.HasLeader() && pause(ctx, 5*time.Millisecond) {
+	for requested && !n.HasLeader() && sleep.For(ctx, 5*time.Millisecond) {
 	}
 
 	return nil

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster/transport"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 var errLeaderChanged = errors.New("another node leads now")
@@ -97,7 +98,7 @@ func (n *Node) hasLostLeader() bool {
 func (n *Node) awaitLeader(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, leaderGrace)
 	defer cancel()
-	for !n.HasLeader() && pause(ctx, 10*time.Millisecond) {
+	for !n.HasLeader() && sleep.For(ctx, 10*time.Millisecond) {
 	}
 
 	return n.HasLeader()

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // unreachableVoters handles opLinks. It tests the named voters, and returns the sorted names of any that don't respond.
@@ -125,7 +127,7 @@ const unreachableChecks = 3
 // such a leader, because the leader opens raft's connections, but no follower could forward a read or a write.
 func (n *Node) watchOwnLinks(ctx context.Context, _ *Lead) error {
 	failures := 0
-	for pause(ctx, healthInterval) {
+	for sleep.For(ctx, healthInterval) {
 		var others []string
 		for _, s := range n.otherVoters() {
 			others = append(others, nameOf(s.ID))

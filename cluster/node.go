@@ -29,6 +29,7 @@ import (
 	"github.com/muster-hq/muster/cluster/transport"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Node is a running member of a cluster. All methods are safe for concurrent use.
@@ -282,14 +283,8 @@ func (n *Node) spawn(f func()) { n.wg.Go(f) }
 // repeat starts a goroutine that calls f immediately and then once per interval, until ctx ends.
 func (n *Node) repeat(ctx context.Context, interval time.Duration, f func(context.Context)) {
 	n.spawn(func() {
-		tick := time.NewTicker(interval)
-		defer tick.Stop()
-		for ctx.Err() == nil {
+		for range sleep.Every(ctx, interval) {
 			f(ctx)
-			select {
-			case <-ctx.Done():
-			case <-tick.C:
-			}
 		}
 	})
 }

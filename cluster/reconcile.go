@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // reconcile is the leader's background task that keeps the member rows and raft's configuration consistent: every
@@ -43,10 +44,7 @@ func (n *Node) reconcile(ctx context.Context, lead *Lead) error {
 
 // wakeReconcile makes the leader check the members now. It has no effect on other nodes.
 func (n *Node) wakeReconcile() {
-	select {
-	case n.reconcileNow <- struct{}{}:
-	default:
-	}
+	sleep.Wake(n.reconcileNow)
 }
 
 // reconcileOnce makes one pass over raft's configuration and the member rows, and adds to each what only the other has.
@@ -249,10 +247,8 @@ func (n *Node) updateOwnRow(ctx context.Context) {
 		case <-time.After(pause):
 		case <-n.store.Updated():
 			// Check soon after the state changes, but not on every commit.
-			select {
-			case <-ctx.Done():
+			if !sleep.For(ctx, 100*time.Millisecond) {
 				return
-			case <-time.After(100 * time.Millisecond):
 			}
 		}
 	}

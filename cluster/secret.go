@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/cluster/pki"
 	"github.com/muster-hq/muster/cluster/transport"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // joinSecret computes proofs that a node knows the join secret, the shared secret from Bootstrap.Secret. Nothing else
@@ -153,10 +154,8 @@ func joinOrCreate(ctx context.Context, cfg Config, self peerAddr, instance strin
 			logged = wait.keys
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, wait.pause) {
 			return nil, fmt.Errorf("waiting for the other nodes (%s): %w", strings.Join(wait.reasons, "; "), ctx.Err())
-		case <-time.After(wait.pause):
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // brokerHealth holds what this leader knows of each broker.
@@ -93,16 +94,11 @@ func (b *brokerHealth) condition(hubs []Hub, old model.BusRow, grace time.Durati
 
 // runBrokerHealth commits and logs when a broker stops working, and when it works again.
 func (d *Dispatcher) runBrokerHealth(ctx context.Context) error {
-	ticker := time.NewTicker(d.cfg.ProbeInterval / 4)
-	defer ticker.Stop()
-	for {
+	for range sleep.Every(ctx, d.cfg.ProbeInterval/4) {
 		d.recordBrokers(ctx)
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-		}
 	}
+
+	return nil
 }
 
 // recordBrokers commits and logs the brokers' problems if they differ from the stored ones.

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Store is the part of the cluster that the dispatcher needs. Update fails with state.ErrFenced once a later
@@ -210,9 +211,7 @@ func (d *Dispatcher) runLinks(ctx context.Context) error {
 		}
 	}()
 
-	ticker := time.NewTicker(d.cfg.HubsInterval)
-	defer ticker.Stop()
-	for {
+	for range sleep.Every(ctx, d.cfg.HubsInterval) {
 		wanted := map[string]bool{}
 		for _, h := range d.cfg.Hubs() {
 			wanted[h.Name] = true
@@ -233,13 +232,9 @@ func (d *Dispatcher) runLinks(ctx context.Context) error {
 				delete(stops, name)
 			}
 		}
-
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-		}
 	}
+
+	return nil
 }
 
 // runQueueCleanup watches the list of agents. When an agent disappears, it forgets the agent's presence and deletes its
@@ -279,7 +274,7 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 		}
 
 		// Every enrollment wakes this loop, so pause in proportion to the cost of listing all agents.
-		sleep(ctx, min(10*pauseFactor*elapsed, maxPause))
+		throttle(ctx, min(10*pauseFactor*elapsed, maxPause))
 	}
 }
 
@@ -292,10 +287,7 @@ func (d *Dispatcher) wakeOutbox(agentID string) {
 	}
 
 	d.mu.Unlock()
-	select {
-	case d.wake <- struct{}{}:
-	default:
-	}
+	sleep.Wake(d.wake)
 }
 
 func (d *Dispatcher) takeResend() map[string]bool {

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Limits of the responses in one commit. Values that do not fit are stored before it.
@@ -84,10 +85,7 @@ func (q *answerQueues) add(orgID string, response inventory.Answer) (backlog <-c
 	last := batches[len(batches)-1]
 	last.answers = append(last.answers, response)
 	last.bytes += len(response.Value)
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	sleep.Wake(q.wake)
 
 	// This channel is closed when the batch before the last one has been processed.
 	if len(batches) > 2 {

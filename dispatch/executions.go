@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Limits of what is reported about executions.
@@ -76,10 +77,7 @@ func (q *reportQueues) add(orgID string, r report) {
 	q.queued[r.key()] = true
 	q.reports[orgID] = append(q.reports[orgID], r)
 	q.bytes[orgID] += r.size()
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	sleep.Wake(q.wake)
 }
 
 // take removes and returns the next reports of each organization.
@@ -252,7 +250,7 @@ func (d *Dispatcher) runOffers(ctx context.Context) error {
 		wait, cancel := context.WithDeadline(ctx, next)
 		_ = ws.Wait(wait) // the deadline is the next round
 		cancel()
-		sleep(ctx, min(pauseFactor*elapsed, maxPause/10))
+		throttle(ctx, min(pauseFactor*elapsed, maxPause/10))
 	}
 
 	return nil

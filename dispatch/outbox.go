@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // attempt is the retry state of a message that is repeated until it is answered. It is not stored, so a new leader
@@ -99,7 +100,7 @@ func (d *Dispatcher) runOutbox(ctx context.Context) error {
 		}
 
 		// A steady stream of changes must not keep this loop busy, so pause in proportion to the cost of the search.
-		sleep(ctx, min(pauseFactor*elapsed, maxPause))
+		throttle(ctx, min(pauseFactor*elapsed, maxPause))
 	}
 }
 
@@ -118,16 +119,10 @@ const (
 	maxPause    = time.Second
 )
 
-func sleep(ctx context.Context, d time.Duration) {
-	if d < 2*time.Millisecond {
-		return
-	}
-
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
+// throttle pauses a loop, unless the pause is so short that a timer would only add latency.
+func throttle(ctx context.Context, pause time.Duration) {
+	if pause >= 2*time.Millisecond {
+		sleep.For(ctx, pause)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // presence tracks which agents are online, and on which hub. It is kept in the leader's memory, because committing
@@ -237,10 +238,7 @@ func (p *presence) takeExcess() []string {
 // addTransition queues a transition. The caller must hold the lock.
 func (p *presence) addTransition(t agents.Transition) {
 	p.unrecorded[t.AgentID] = t
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
+	sleep.Wake(p.wake)
 }
 
 // restart starts a new grace period, in which no agent is marked as down.

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // verifiedHeartbeat is the last heartbeat of an agent that this leader has verified.
@@ -92,18 +93,10 @@ func (m markers) sentAt(body []byte) (time.Time, bool) {
 
 // sendMarkers sends a marker immediately, and then twice per heartbeat interval, until ctx ends.
 func (d *Dispatcher) sendMarkers(ctx context.Context, l *link) {
-	ticker := time.NewTicker(d.cfg.Heartbeat / 2)
-	defer ticker.Stop()
-	for {
+	for range sleep.Every(ctx, d.cfg.Heartbeat/2) {
 		body := fmt.Appendf(nil, "%s%d", l.markers.prefix, time.Since(l.markers.start))
 		if err := l.session.Publish(ctx, bus.ExchangeAgents, markerKey(), false, body); err != nil && ctx.Err() == nil {
 			d.log.Debug("marker not published", "hub", l.name, "error", err)
-		}
-
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
 		}
 	}
 }

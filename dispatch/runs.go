@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -208,9 +209,8 @@ func (d *Dispatcher) encodeCollect(view *state.View, a *model.Agent, runID, comm
 func (d *Dispatcher) runCleanup(ctx context.Context) error {
 	var lastCleaned state.Position
 	for minute := 0; ; minute++ {
-		sleep(ctx, time.Minute)
-		if ctx.Err() != nil {
-			return nil //nolint:nilerr // the dispatcher is stopping
+		if !sleep.For(ctx, time.Minute) {
+			return nil
 		}
 
 		if err := d.cleanUp(ctx, minute, &lastCleaned); err != nil && ctx.Err() == nil {

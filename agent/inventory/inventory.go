@@ -22,6 +22,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/resourcetype/patch"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Machine is a real or simulated machine. Its methods may be called concurrently.
@@ -121,10 +122,7 @@ func (v *Inventory) Digests() wire.NativeDigests {
 // Refresh makes Run look for changes immediately.
 func (v *Inventory) Refresh() {
 	for _, refresh := range []chan struct{}{v.refresh, v.refreshUpdates} {
-		select {
-		case refresh <- struct{}{}:
-		default:
-		}
+		sleep.Wake(refresh)
 	}
 }
 

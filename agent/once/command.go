@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // repeatDelay is the pause before a failed command with Repeat runs again.
@@ -41,10 +42,8 @@ func (c Commands) Execute(ctx context.Context, w Work) wire.ExecutionResult {
 
 	out := c.run(ctx, cmd, w)
 	for cmd.Repeat && out.Failure != "" {
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, repeatDelay) {
 			return out
-		case <-time.After(repeatDelay):
 		}
 
 		// If ctx cut this attempt short, the previous failure is more informative.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // SupervisorCommand is the subcommand of the agent that calls Supervise.
@@ -188,10 +189,8 @@ func (s *Supervisors) adopt(
 			_ = syscall.Kill(id, killSignal) // it may have ended
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, adoptedPoll) {
 			return out, false
-		case <-time.After(adoptedPoll):
 		}
 	}
 

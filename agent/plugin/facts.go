@@ -19,6 +19,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/jsonschema"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // These limits stay below the orchestrator's, which would otherwise reject all facts of the machine together.
@@ -159,7 +160,7 @@ func (f *Facts) FactsStamp() int {
 func (f *Facts) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	for more := true; more; more = sleep(ctx, factScanInterval) {
+	for more := true; more; more = sleep.For(ctx, factScanInterval) {
 		wg.Go(func() { f.Update(ctx) })
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 func TestMain(m *testing.M) {
@@ -28,7 +29,7 @@ func TestMain(m *testing.M) {
 	case "reserve": // as the runtimes of Java and Node.js do
 		if _, err := syscall.Mmap(-1, 0, 1<<30, syscall.PROT_WRITE,
 			syscall.MAP_ANON|syscall.MAP_PRIVATE|syscall.MAP_NORESERVE); err == nil {
-			sleep(context.Background(), 5*sampleInterval)
+			sleep.For(context.Background(), 5*sampleInterval)
 			fmt.Println(`{"present":true,"size":1}`)
 		}
 	default:

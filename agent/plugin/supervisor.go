@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // SupervisorCommand is the argument with which this program starts itself for each call of a plugin. It must then call
@@ -162,7 +163,7 @@ func (j job) run(ctx context.Context, m *sys.Machine) outcome {
 
 // monitor returns an error when the processes exceed a limit, or the cause when ctx ends.
 func (j job) monitor(ctx context.Context, tree *processTree) error {
-	for sleep(ctx, sampleInterval) {
+	for sleep.For(ctx, sampleInterval) {
 		switch processes, kib := tree.usage(); {
 		case processes > maxProcesses:
 			return fmt.Errorf("it ran more than %d processes", maxProcesses)
@@ -172,14 +173,4 @@ func (j job) monitor(ctx context.Context, tree *processTree) error {
 	}
 
 	return context.Cause(ctx)
-}
-
-// sleep waits for d. It returns false if ctx ended first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // A plugin whose "read" writes to a watched path would cause endless checks. So each resource is limited to a burst of
@@ -26,7 +28,7 @@ func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string))
 
 	// Look the interval up each time, because the plugin may not have been described yet, or may be replaced.
 	wg.Go(func() {
-		for last := time.Now(); sleep(ctx, minInterval*time.Second); {
+		for last := time.Now(); sleep.For(ctx, minInterval*time.Second); {
 			if d, _ := c.program.lastDescription(); d != nil && d.Interval > 0 &&
 				time.Since(last).Seconds() >= float64(d.Interval) {
 				last = time.Now()

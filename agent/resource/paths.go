@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Paths watches resources whose files are known only once they have been checked, such as the members of an archive.
@@ -112,13 +114,9 @@ func (p *Paths) watchUntilUpdated(
 	}()
 
 	// Events between two watches are lost, so report every resource once the new watch is running.
-	if restarted {
-		select {
-		case <-watchCtx.Done():
-		case <-time.After(watchStart):
-			for _, id := range ids {
-				changed(id)
-			}
+	if restarted && sleep.For(watchCtx, watchStart) {
+		for _, id := range ids {
+			changed(id)
 		}
 	}
 

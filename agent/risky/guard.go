@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -76,7 +77,7 @@ func (m *Machine) startGuard(ctx context.Context, id string) error {
 		cancel(errors.Join(err, &resource.ExitError{Code: r.ExitCode, Stderr: r.Stderr}))
 	}()
 
-	for sleep(ctx, guardPoll) {
+	for sleep.For(ctx, guardPoll) {
 		if guarded, _ := os.ReadFile(m.path(guardedFile)); string(guarded) == id {
 			return nil
 		}
@@ -103,7 +104,7 @@ func (m *Machine) RunGuard(ctx context.Context) error {
 	}
 
 	for pending := true; pending; {
-		if !sleep(ctx, guardPoll) {
+		if !sleep.For(ctx, guardPoll) {
 			return ctx.Err()
 		}
 

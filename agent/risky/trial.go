@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/atomicfile"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -327,14 +328,14 @@ func (t *Trial) confirm(ctx context.Context, reach func(context.Context) error) 
 
 	// Stop waiting as soon as the user cancels the change.
 	go func() {
-		for sleep(ctx, guardPoll) {
+		for sleep.For(ctx, guardPoll) {
 			if t.canceled() {
 				cancel()
 			}
 		}
 	}()
 
-	sleep(ctx, settleTime) // daemons keep reconfiguring the machine after their restart has returned
+	sleep.For(ctx, settleTime) // daemons keep reconfiguring the machine after their restart has returned
 	for _, mark := range t.Marks {
 		if len(mark.Check) == 0 {
 			continue
@@ -368,23 +369,13 @@ func (t *Trial) startConfirming() error {
 // retry repeats f until it succeeds or ctx ends. It prefers the error of an attempt that was not cut off.
 func retry(ctx context.Context, f func(context.Context) error) error {
 	last := f(ctx)
-	for last != nil && sleep(ctx, retryPause) {
+	for last != nil && sleep.For(ctx, retryPause) {
 		if err := f(ctx); err == nil || ctx.Err() == nil {
 			last = err
 		}
 	}
 
 	return last
-}
-
-// sleep waits, and returns false if ctx has ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-
-	return ctx.Err() == nil
 }
 
 // quote returns a command as one short line.

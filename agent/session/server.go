@@ -15,6 +15,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -107,10 +108,7 @@ func (s *server) closeAtEnd() {
 			s.end(fmt.Errorf("it was idle for %s", s.cfg.Idle))
 		}
 
-		select {
-		case <-time.After(left):
-		case <-s.ctx.Done():
-		}
+		sleep.For(s.ctx, left)
 	}
 
 	reason := ""
@@ -135,10 +133,7 @@ func (s *server) onFrame(kind wire.FrameKind, _ []byte) error {
 		return errEnded
 	}
 
-	select {
-	case s.recorded <- struct{}{}:
-	default:
-	}
+	sleep.Wake(s.recorded)
 
 	return nil
 }

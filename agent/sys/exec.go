@@ -15,6 +15,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // SearchPath is where programs named without a slash are searched.
@@ -137,10 +139,8 @@ func (m *Machine) runWhenNotBusy(ctx context.Context, c Command, program string)
 			return result, err
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, textBusyRetry) {
 			return result, err
-		case <-time.After(textBusyRetry):
 		}
 	}
 }

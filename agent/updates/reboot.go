@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/pattern"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -84,9 +85,6 @@ func (m *Machine) WaitForBoot(ctx context.Context) {
 			return
 		}
 
-		select {
-		case <-ctx.Done():
-		case <-time.After(bootPoll):
-		}
+		sleep.For(ctx, bootPoll)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/apt"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/atomicfile"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // The limits of the check after a turn.
@@ -181,10 +182,8 @@ func (s *services) settle(ctx context.Context, before map[string]string) (map[st
 			return problems, nil
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, settlePoll) {
 			return nil, ctx.Err()
-		case <-time.After(settlePoll):
 		}
 	}
 }

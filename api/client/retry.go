@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // The pauses between attempts, unless the server sends Retry-After.
@@ -57,9 +58,7 @@ func (c *Client) retry(ctx context.Context, once func(key string) (response, err
 		}
 
 		pause = min(2*pause, maxPause)
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !sleep.For(ctx, wait) {
 			return resp, err
 		}
 	}

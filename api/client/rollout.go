@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Rollout tracks the rollouts that a client's requests have started or continued in one organization. Any node can
@@ -71,10 +72,8 @@ func (f *Rollout) Wait(ctx context.Context, interval time.Duration) (model.Outco
 			return outcome, err
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, interval) {
 			return outcome, context.Cause(ctx)
-		case <-time.After(interval):
 		}
 	}
 }

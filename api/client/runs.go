@@ -4,9 +4,9 @@ import (
 	"context"
 	"net/url"
 	"strconv"
-	"time"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // FollowRun follows a run of an inventory command, and calls report with its progress until report returns false or an
@@ -48,10 +48,7 @@ func (c *Client) FollowRun(
 			pause = maxPause / 2
 		}
 
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		sleep.For(ctx, pause)
 	}
 
 	return context.Cause(ctx)

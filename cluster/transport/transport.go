@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/cluster/pki"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Kind is the first byte of a connection.
@@ -168,10 +169,8 @@ func (m *Mux) accept() {
 
 			// Usually out of file descriptors: wait a moment.
 			m.opt.Log.Warn("cluster port: accepting failed", "error", err)
-			select {
-			case <-m.ctx.Done():
+			if !sleep.For(m.ctx, 50*time.Millisecond) {
 				return
-			case <-time.After(50 * time.Millisecond):
 			}
 
 			continue

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Config configures a connection to the bus.
@@ -255,7 +257,8 @@ func (c *Conn) handleFailure(ctx context.Context, cause error, pause *backoff) e
 	}
 
 	log.WarnContext(ctx, "bus not connected", "error", cause, "again_in", wait)
-	return sleep(ctx, wait)
+	sleep.For(ctx, wait)
+	return ctx.Err()
 }
 
 // stableAfter is how long a connection must last to reset the backoff. It counts multiples of MinBackoff if the
@@ -295,17 +298,6 @@ func (c *Conn) runSession(
 	}
 
 	return lost, err
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
 
 // Dial opens one connection and tries each URL once. The connection is not opened again if it is lost.

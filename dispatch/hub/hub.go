@@ -19,6 +19,7 @@ import (
 
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Authenticator checks logins, like *bus.Policy. An error that wraps bus.ErrLogin means that the login is
@@ -262,10 +263,7 @@ func (h *Hub) accept(ctx context.Context, ln net.Listener, use func(net.Conn)) e
 		}
 
 		h.cfg.Log.WarnContext(ctx, "hub: accept", "error", err) // for example, too many open files
-		select {
-		case <-ctx.Done():
-		case <-time.After(50 * time.Millisecond):
-		}
+		sleep.For(ctx, 50*time.Millisecond)
 	}
 }
 
@@ -466,13 +464,7 @@ func (l *limiter) wait(ctx context.Context, maxWait time.Duration) bool {
 	l.next = slot.Add(l.gap)
 	l.mu.Unlock()
 	if d := slot.Sub(now); d > 0 {
-		t := time.NewTimer(d)
-		defer t.Stop()
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return false
-		}
+		return sleep.For(ctx, d)
 	}
 
 	return true

@@ -4,6 +4,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // sendBufferLimit is the size at which a send buffer counts as full. Its connection then gets no deliveries
@@ -28,13 +30,6 @@ func newSendBuffer() *sendBuffer {
 	return &sendBuffer{wake: make(chan struct{}, 1), drained: make(chan struct{}, 1)}
 }
 
-func signal(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}
-
 // add calls f to append data.
 func (s *sendBuffer) add(f func(b []byte) []byte) {
 	s.mu.Lock()
@@ -46,7 +41,7 @@ func (s *sendBuffer) add(f func(b []byte) []byte) {
 	}
 
 	s.mu.Unlock()
-	signal(s.wake)
+	sleep.Wake(s.wake)
 }
 
 // hold charges n bytes to the payer, or releases them if n is negative. The caller holds s.mu.
@@ -102,7 +97,7 @@ func (s *sendBuffer) close() {
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
-	signal(s.wake)
+	sleep.Wake(s.wake)
 }
 
 // take returns the data and replaces it by an empty buffer that reuses spare.
@@ -146,7 +141,7 @@ func (s *sendBuffer) write(nc net.Conn, beat func() time.Duration, timeout time.
 		}
 
 		// Wake the connection's reader, which stops reading while this buffer is full.
-		signal(s.drained)
+		sleep.Wake(s.drained)
 		if stalled {
 			resume()
 		}

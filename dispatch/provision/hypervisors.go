@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // followHypervisors keeps a platform for each host whose agent reports a hypervisor, until ctx ends.
@@ -30,7 +31,7 @@ func (d *Duty) followHypervisors(ctx context.Context) {
 		}
 
 		wait(ctx, ws, nil, retry)
-		pause(ctx, regroupInterval)
+		sleep.For(ctx, regroupInterval)
 	}
 }
 

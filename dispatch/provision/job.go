@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Intervals of a job.
@@ -143,7 +144,7 @@ func (j *job) step(ctx context.Context, platformID string) {
 	if changesState(view, work, result) {
 		j.commit(ctx, func(tx *state.Tx) error { return machines.RecordDriverResult(tx, j.id, j.mark, result) })
 		if result.Next == work.Step && work.Error == "" && before.Step == j.previous.Step {
-			pause(ctx, j.cfg.Poll) // a platform may report new properties each time
+			sleep.For(ctx, j.cfg.Poll) // a platform may report new properties each time
 		}
 	} else if before.Step == j.previous.Step && before.Progress == j.previous.Progress {
 		wait(ctx, ws, j.event, time.Now().Add(j.pollInterval(work)))
@@ -178,9 +179,9 @@ func (j *job) commitProgress(ctx context.Context) {
 			return
 		}
 
-		pause(ctx, firstProgress)
+		sleep.For(ctx, firstProgress)
 		j.commit(ctx, nil)
-		pause(ctx, progressInterval-firstProgress)
+		sleep.For(ctx, progressInterval-firstProgress)
 	}
 }
 
@@ -208,7 +209,7 @@ func (j *job) commit(ctx context.Context, fn func(tx *state.Tx) error) {
 		}
 
 		j.cfg.Log.Warn("outcome of a step not recorded yet", "instance", j.id, "error", err)
-		pause(ctx, delay)
+		sleep.For(ctx, delay)
 	}
 }
 
@@ -241,7 +242,7 @@ func (p *progress) report(step, text string) {
 		p.pending = append(p.pending, p.last)
 	}
 
-	signal(p.changed)
+	sleep.Wake(p.changed)
 }
 
 func (p *progress) take() []model.MachineEntry {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Store is the part of the cluster that the duty needs. Update fails with state.ErrFenced once a later term
@@ -133,7 +134,7 @@ func (d *Duty) assignJobs(ctx context.Context, view *state.View) {
 			d.jobsMu.Lock()
 			defer d.jobsMu.Unlock()
 			delete(d.jobs, j.id)
-			signal(d.ended)
+			sleep.Wake(d.ended)
 		})
 	}
 
@@ -149,7 +150,7 @@ func (d *Duty) wake(id string) {
 	d.jobsMu.Lock()
 	defer d.jobsMu.Unlock()
 	if j := d.jobs[id]; j != nil {
-		signal(j.event)
+		sleep.Wake(j.event)
 	}
 }
 
@@ -230,19 +231,5 @@ func wait(ctx context.Context, ws *state.WatchSet, wake <-chan struct{}, until t
 	case <-wake:
 		cancel()
 		<-changed
-	}
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

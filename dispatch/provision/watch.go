@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Intervals of watching.
@@ -80,7 +81,7 @@ func (d *Duty) watchPlaces(ctx context.Context) {
 		wait(ctx, ws, nil, time.Time{})
 
 		// Machines can change many times a second, so limit how often they are regrouped.
-		pause(ctx, regroupInterval)
+		sleep.For(ctx, regroupInterval)
 	}
 }
 
@@ -151,7 +152,7 @@ func (p *place) markStale(id string) bool {
 	}
 
 	p.stale[id] = true
-	signal(p.changed)
+	sleep.Wake(p.changed)
 	return true
 }
 
@@ -165,7 +166,7 @@ func (p *place) watch(ctx context.Context, key placeKey) {
 			p.cfg.Log.Warn("the events of a platform cannot be read", "platform", key.platformID, "error", err)
 		}
 
-		pause(ctx, delay)
+		sleep.For(ctx, delay)
 	}
 }
 
@@ -196,7 +197,7 @@ func (p *place) subscribe(ctx context.Context) error {
 	watcher, ok := driver.(drivers.Watcher)
 	if !ok {
 		p.compare(ctx)
-		pause(ctx, driver.Describe().ListEvery)
+		sleep.For(ctx, driver.Describe().ListEvery)
 		return nil
 	}
 
@@ -212,7 +213,7 @@ func (p *place) subscribe(ctx context.Context) error {
 	}
 
 	p.wg.Go(func() {
-		for ; ctx.Err() == nil; pause(ctx, listInterval) {
+		for ; ctx.Err() == nil; sleep.For(ctx, listInterval) {
 			p.compare(ctx)
 		}
 	})
@@ -283,7 +284,7 @@ func (p *place) observe(ctx context.Context) {
 			}
 		}
 
-		pause(ctx, observeInterval)
+		sleep.For(ctx, observeInterval)
 	}
 }
 

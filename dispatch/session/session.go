@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -179,10 +180,7 @@ func (s *session) copyInput() {
 
 		held := false
 		for s.ctx.Err() == nil && s.isStateOlderThan(holdAfter) {
-			select {
-			case <-time.After(checkInterval):
-			case <-s.ctx.Done():
-			}
+			sleep.For(s.ctx, checkInterval)
 
 			held = true
 		}
@@ -298,14 +296,8 @@ func catchUnreadable(err *error) {
 
 // watch returns when the session has ended, and ends it when it may not continue.
 func (s *session) watch() {
-	tick := time.NewTicker(checkInterval)
-	defer tick.Stop()
-	for s.ctx.Err() == nil {
+	for range sleep.Every(s.ctx, checkInterval) {
 		s.check()
-		select {
-		case <-tick.C:
-		case <-s.ctx.Done():
-		}
 	}
 }
 

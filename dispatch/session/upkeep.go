@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -64,13 +65,8 @@ func (r *Relay) repeat(ctx context.Context, work func(context.Context)) {
 		work(ctx)
 	}
 
-	for {
-		select {
-		case <-time.After(upkeepInterval):
-			once()
-		case <-ctx.Done():
-			return
-		}
+	for sleep.For(ctx, upkeepInterval) {
+		once()
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -185,9 +186,7 @@ func (s *Switch) ask(ctx context.Context, hostID string, req wire.StreamRequest)
 			return err
 		}
 
-		select {
-		case <-time.After(retryDelay):
-		case <-ctx.Done():
+		if !sleep.For(ctx, retryDelay) {
 			return err
 		}
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/egress"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Limits of a run, whose caller waits for it.
@@ -72,10 +73,8 @@ func (s *Sender) Run(
 			return result(paths, &rec, body), records, sendErr
 		}
 
-		select {
-		case <-time.After(pauses[attempt-1]):
-		// Time ran out before the retry, so the result stays empty.
-		case <-ctx.Done():
+		if !sleep.For(ctx, pauses[attempt-1]) {
+			// Time ran out before the retry, so the result stays empty.
 			return res, records, sendErr
 		}
 	}

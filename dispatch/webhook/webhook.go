@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Store is the part of the cluster that the duty needs. Update fails with state.ErrFenced once a later term
@@ -117,10 +118,7 @@ func (d *Duty) wait(ctx context.Context, ws *state.WatchSet, pause time.Duration
 	}()
 
 	_ = ws.Wait(wait) // its error does not matter
-	select {
-	case <-time.After(batchDelay):
-	case <-ctx.Done():
-	}
+	sleep.For(ctx, batchDelay)
 }
 
 // sendDue runs one round of the leader's sending loop. It turns new events into deliveries (stored messages that wait
@@ -258,10 +256,7 @@ func (d *Duty) finish(m *notify.Message) {
 	}
 
 	d.mu.Unlock()
-	select {
-	case d.finished <- struct{}{}:
-	default:
-	}
+	sleep.Wake(d.finished)
 }
 
 // attempt sends a message if the owner of its webhook or channel may still receive it. Otherwise the attempt fails like

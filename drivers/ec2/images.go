@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 type image struct {
@@ -159,7 +160,7 @@ func (s *session) ensureImage(ctx context.Context, want model.Image) error {
 			s.Report(drivers.StepImage, "EC2 is copying the disks")
 		}
 
-		if !pause(ctx) {
+		if !sleep.For(ctx, pollInterval) {
 			return ctx.Err()
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // launchedProperty holds the time of an instance's last start.
@@ -330,7 +331,7 @@ func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) erro
 func (*Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error {
 	_, err := withSession(c, func(s *session) (*response, error) { return nil, s.followConsole(ctx, w) })
 	if err != nil && !drivers.IsFinal(err) {
-		pause(ctx) // the caller retries immediately, and EC2 limits the request rate
+		sleep.For(ctx, pollInterval) // the caller retries immediately, and EC2 limits the request rate
 	}
 
 	return err
@@ -366,7 +367,7 @@ func (s *session) followConsole(ctx context.Context, w io.Writer) error {
 			seen = text
 		}
 
-		if !pause(ctx) {
+		if !sleep.For(ctx, pollInterval) {
 			return nil
 		}
 	}
@@ -385,14 +386,4 @@ func unseen(earlier, text []byte) []byte {
 	}
 
 	return text
-}
-
-// pause waits for the next query, and reports false if ctx has ended.
-func pause(ctx context.Context) bool {
-	select {
-	case <-time.After(pollInterval):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

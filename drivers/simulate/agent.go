@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/resource/simulated"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // restartDelay is the pause before a failed agent is restarted, as an init system would do.
@@ -53,10 +54,7 @@ func (d *Driver) start(m *machine) {
 			}
 
 			log.Warn("restarting the agent of a simulated machine", "error", err)
-			select {
-			case <-time.After(restartDelay):
-			case <-ctx.Done():
-			}
+			sleep.For(ctx, restartDelay)
 		}
 	}()
 }

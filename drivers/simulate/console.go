@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Output implements drivers.Outputter: a machine prints a banner, and a line when it stops.
@@ -25,12 +26,11 @@ func (d *Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error 
 		"Started muster-agent.service - Muster agent.\r\n\r\n%[1]s login: "
 	_, err = fmt.Fprintf(w, banner, m.Properties["hostname"], m.Properties["ip.eth0"])
 	for err == nil && (m.State == drivers.Running || m.State == drivers.Paused) {
-		select {
-		case <-time.After(500 * time.Millisecond):
-			m, err = d.Status(ctx, c)
-		case <-ctx.Done():
+		if !sleep.For(ctx, 500*time.Millisecond) {
 			return nil
 		}
+
+		m, err = d.Status(ctx, c)
 	}
 
 	if err != nil {

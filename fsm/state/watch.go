@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math"
 	"sync"
+
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // WatchSet records what is read through watched views of one store, and waits until some of it changes. Use it once:
@@ -171,7 +173,7 @@ func (w *watchers) wake(changed []changeKey) {
 
 	for _, k := range changed {
 		for ch := range w.waiters[k] {
-			signal(ch)
+			sleep.Wake(ch)
 		}
 	}
 }
@@ -181,14 +183,7 @@ func (w *watchers) wakeAll() {
 	defer w.mu.Unlock()
 	for _, set := range w.waiters {
 		for ch := range set {
-			signal(ch)
+			sleep.Wake(ch)
 		}
-	}
-}
-
-func signal(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
 	}
 }

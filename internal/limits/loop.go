@@ -3,6 +3,8 @@ package limits
 import (
 	"context"
 	"time"
+
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // The pause between two steps is a multiple of the last step's duration.
@@ -33,10 +35,8 @@ func WorkLoop(
 			continue
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, min(pauseFactor*time.Since(start), maxStepPause)) {
 			return nil
-		case <-time.After(min(pauseFactor*time.Since(start), maxStepPause)):
 		}
 	}
 }

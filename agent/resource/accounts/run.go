@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -52,9 +53,7 @@ func Run(ctx context.Context, m Runner, stdin []byte, argv ...string) error {
 			return fmt.Errorf("%w; remove %s if no program uses it", err, lock)
 		}
 
-		select {
-		case <-time.After(lockRetry):
-		case <-ctx.Done():
+		if !sleep.For(ctx, lockRetry) {
 			return fmt.Errorf("%w; stopped waiting: %w", err, context.Cause(ctx))
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Runner runs programs on the machine.
@@ -64,10 +65,8 @@ func Update(ctx context.Context, r Runner, lockWait time.Duration, options ...st
 			return fmt.Errorf("apt-get update failed: %s", ErrorText(res))
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, updatePause) {
 			return fmt.Errorf("wait for another apt-get update: %w", ctx.Err())
-		case <-time.After(updatePause):
 		}
 	}
 }

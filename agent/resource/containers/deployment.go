@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/system"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -241,10 +242,8 @@ func (ct *container) waitUntilReady(ctx context.Context, v *version) error {
 			continue
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, readyPoll) {
 			return context.Cause(ctx)
-		case <-time.After(readyPoll):
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -43,10 +44,8 @@ func (p aptGet) query(ctx context.Context, argv ...string) (string, error) {
 			return "", fmt.Errorf("%s %s failed: %s", argv[0], argv[1], apt.ErrorText(r))
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, retryPause) {
 			return "", fmt.Errorf("%s %s: %w", argv[0], argv[1], ctx.Err())
-		case <-time.After(retryPause):
 		}
 	}
 }

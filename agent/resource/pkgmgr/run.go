@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
 	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Locks finds out which files other programs have locked.
@@ -62,9 +63,7 @@ func Wait(ctx context.Context, l Locks, manager string, limit time.Duration) err
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	for lock := Lock(l, manager); lock != ""; lock = Lock(l, manager) {
-		select {
-		case <-time.After(300 * time.Millisecond):
-		case <-ctx.Done():
+		if !sleep.For(ctx, 300*time.Millisecond) {
 			advice := "try again when it has ended"
 			if lock == PacmanLock {
 				advice += ", or remove the file if pacman was killed"

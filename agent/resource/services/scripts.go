@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -68,10 +69,8 @@ func poll(ctx context.Context, limit time.Duration, test func() (bool, error)) (
 			return ok, err
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, scriptPoll) {
 			return false, fmt.Errorf("wait for the service: %w", context.Cause(ctx))
-		case <-time.After(scriptPoll):
 		}
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -142,9 +144,6 @@ func waitForExit(ctx context.Context, pid int) {
 	}
 
 	for ctx.Err() == nil && !ended() {
-		select {
-		case <-ctx.Done():
-		case <-time.After(time.Second):
-		}
+		sleep.For(ctx, time.Second)
 	}
 }

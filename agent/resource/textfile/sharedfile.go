@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // An edit waits this long for another program to close the file.
@@ -55,10 +56,8 @@ func (e *Editor) waitUntilClosed(ctx context.Context, p Part) error {
 			return fmt.Errorf("%w: retry when it has closed the file", err)
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, writerPoll) {
 			return fmt.Errorf("wait until %s is closed: %w", p.Path, context.Cause(ctx))
-		case <-time.After(writerPoll):
 		}
 	}
 }

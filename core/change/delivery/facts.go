@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -39,10 +40,7 @@ func WorkOnFacts(ctx context.Context, s Store, wait func(ctx context.Context) er
 			return err
 		}
 
-		select {
-		case <-time.After(time.Second): // the remaining ones are not due yet
-		case <-ctx.Done():
-		}
+		sleep.For(ctx, time.Second) // the remaining ones are not due yet
 	}
 
 	return nil

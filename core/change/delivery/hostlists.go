@@ -19,6 +19,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // A host list is a setting with a selector in its hosts field. Its value is the list of the hosts that match.
@@ -289,10 +290,7 @@ func (l *HostLister) Work(ctx context.Context, wait func(ctx context.Context) er
 			return err
 		}
 
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
-		}
+		sleep.For(ctx, time.Second)
 	}
 
 	return nil

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // maxConcurrentSteps is how many organizations can take a step at the same time. Each step may render templates, which
@@ -80,7 +81,7 @@ func (l organizationLoops) start(ctx context.Context, orgID string, previous *or
 		// outcome of every commit for it.
 		idle, pause, err := l.step(ctx, orgID, ws)
 		<-l.slots
-		sleep(untilStopped, pause)
+		sleep.For(untilStopped, pause)
 		return idle, err
 	}
 

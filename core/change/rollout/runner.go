@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Limits of one commit.
@@ -107,18 +108,10 @@ func repeatSteps(
 			pause *= idlePauseFactor
 		}
 
-		sleep(ctx, min(pause, maxPause))
+		sleep.For(ctx, min(pause, maxPause))
 		wait, cancel := context.WithTimeout(ctx, idle)
 		_ = ws.Wait(wait) // the next step follows in any case
 		cancel()
-	}
-}
-
-// sleep returns after a duration, or when ctx ends.
-func sleep(ctx context.Context, duration time.Duration) {
-	select {
-	case <-time.After(duration):
-	case <-ctx.Done():
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Limits for the background task that Run implements.
@@ -35,9 +36,7 @@ func Run(ctx context.Context, store Store) error {
 		wait, cancel := context.WithTimeout(ctx, idle)
 		_ = ws.Wait(wait) // the next step follows in any case
 		cancel()
-		select {
-		case <-time.After(stepDelay):
-		case <-ctx.Done():
+		if !sleep.For(ctx, stepDelay) {
 			return nil
 		}
 	}

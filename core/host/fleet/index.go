@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Index caches the summaries of hosts on one node. The zero value is ready, and safe for concurrent use.
@@ -111,10 +112,8 @@ func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
 			})
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, warmInterval) {
 			return
-		case <-time.After(warmInterval):
 		}
 	}
 }

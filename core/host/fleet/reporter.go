@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Timing and size limits of a Reporter.
@@ -113,10 +114,8 @@ func (r *Reporter) Run(ctx context.Context) error {
 		}
 
 		// Let changes accumulate, so that one report covers many of them.
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, gatherDelay) {
 			return nil
-		case <-time.After(gatherDelay):
 		}
 	}
 }

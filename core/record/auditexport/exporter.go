@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -60,9 +61,7 @@ func (e *Exporter) Run(ctx context.Context) error {
 			continue
 		}
 
-		select {
-		case <-time.After(Interval):
-		case <-ctx.Done():
+		if !sleep.For(ctx, Interval) {
 			return nil
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Limits for the background task that Run implements.
@@ -40,9 +41,7 @@ func Run(ctx context.Context, store Store) error {
 		}
 
 		// Pause before watching again, so that frequent events cause at most one step per interval.
-		select {
-		case <-time.After(hostsInterval):
-		case <-ctx.Done():
+		if !sleep.For(ctx, hostsInterval) {
 			return nil
 		}
 

@@ -20,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -96,7 +97,7 @@ func (r *Recorder) Run(ctx context.Context) {
 		}
 
 		cancel()
-		pause(ctx, flushInterval) // many machines change the state many times a second
+		sleep.For(ctx, flushInterval) // many machines change the state many times a second
 	}
 }
 
@@ -240,10 +241,7 @@ func (r *Recorder) Read(hostID, after string) (text, cursor string, err error) {
 	rec.read = time.Now()
 	if rec.stop == nil {
 		// The recording is not running, so wake Run to start it.
-		select {
-		case r.asked <- struct{}{}:
-		default:
-		}
+		sleep.Wake(r.asked)
 	}
 
 	if hasSavedOutput {

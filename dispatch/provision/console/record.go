@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -26,13 +27,6 @@ const (
 	eagerAttempts = 12
 	lazyFactor    = 8
 )
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}
 
 // chunks passes what is written to a channel.
 type chunks chan []byte
@@ -113,7 +107,7 @@ func maskableLength(pending []byte, silent time.Duration) int {
 // the connection is lost, and waits while the machine does not exist or is stopped. After eagerAttempts quick failures
 // it retries less often, unless a user is reading, and stores the error for Read.
 func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) {
-	for attempt := 0; ctx.Err() == nil; pause(ctx, reopenInterval) {
+	for attempt := 0; ctx.Err() == nil; sleep.For(ctx, reopenInterval) {
 		view := r.local()
 		machine, ok := state.Get[model.MachineRow](view, rec.machine.HostID)
 		_, working := state.Get[model.MachineWork](view, rec.machine.ID)

@@ -24,6 +24,7 @@ import (
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/internal/redact"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -405,10 +406,8 @@ func (s *redfishSession) turnOffAndOn(ctx context.Context) error {
 			return s.power(ctx, drivers.Start)
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, time.Second) {
 			return drivers.Unavailable(KeyAddress, "the BMC has not turned the machine off yet")
-		case <-time.After(time.Second):
 		}
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/pflag"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // reportStored handles the error that says that a request was stored to wait for approval or for its time. It prints
@@ -340,9 +340,7 @@ func followRequest(s *session, org string, req model.StoredRequest) error {
 func pollRequest(ctx context.Context, s *session, org string, req *model.StoredRequest) error {
 	var watch blockedWatch
 	for req.State.Open() {
-		select {
-		case <-time.After(pollInterval):
-		case <-ctx.Done():
+		if !sleep.For(ctx, pollInterval) {
 			return context.Cause(ctx)
 		}
 

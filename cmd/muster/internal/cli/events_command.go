@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // followWait is how long one request waits for the next events.
@@ -122,10 +123,7 @@ func followEvents(s *session, after string) error {
 		case s.ctx.Err() != nil:
 			return nil //nolint:nilerr // an interrupt is the normal way to stop following
 		case isTransient(err) && hasCursor:
-			select {
-			case <-time.After(time.Second):
-			case <-s.ctx.Done():
-			}
+			sleep.For(s.ctx, time.Second)
 
 			continue
 		default:

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // followInterval is the time between two reads of a timeline.
@@ -58,10 +59,8 @@ func printTimeline(s *session, op client.Op) error {
 			return err
 		}
 
-		select {
-		case <-s.ctx.Done():
+		if !sleep.For(s.ctx, followInterval) {
 			return nil
-		case <-time.After(followInterval):
 		}
 	}
 }

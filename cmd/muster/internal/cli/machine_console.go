@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 func consoleCommand() command {
@@ -66,10 +67,7 @@ func printConsole(s *session, op client.Op) error {
 		case s.on("follow") && s.ctx.Err() != nil:
 			return nil //nolint:nilerr // an interrupt is the normal way to stop following
 		case !first && (client.IsUnreachable(err) || model.CodeOf(err) == model.Unavailable):
-			select {
-			case <-time.After(time.Second):
-			case <-s.ctx.Done():
-			}
+			sleep.For(s.ctx, time.Second)
 
 			continue
 		case err != nil:

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Times of following output.
@@ -222,7 +223,7 @@ func (f *outputFollower) follow(ctx context.Context) error {
 		}
 
 		// Poll quickly at first, so that waiting for the next poll adds at most a tenth to the time of a short command.
-		sleep(ctx, min(max(time.Since(f.start)/10, firstOutputPoll), lastOutputPoll))
+		sleep.For(ctx, min(max(time.Since(f.start)/10, firstOutputPoll), lastOutputPoll))
 	}
 }
 

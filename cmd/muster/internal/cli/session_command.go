@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // sessionCommand declares "muster session", which lists, replays and ends the SSH sessions that pass through
@@ -126,10 +127,7 @@ func play(s *session, op client.Op) error {
 
 	return playCast(&cast, s.out.W, func(pause time.Duration) error {
 		if paced {
-			select {
-			case <-time.After(min(time.Duration(float64(pause)/speed), longestPause)):
-			case <-s.ctx.Done():
-			}
+			sleep.For(s.ctx, min(time.Duration(float64(pause)/speed), longestPause))
 		}
 
 		return s.ctx.Err()

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // pollInterval is the time between two requests while waiting.
@@ -215,16 +216,6 @@ func (s *session) checkSiteApplied(org, site string) error {
 	return errDifferences
 }
 
-// sleep waits for a duration, and returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
-}
-
 // isTransient reports whether the error of a read may end with the election of a leader or the restart of a node.
 func isTransient(err error) bool {
 	return exitStatus(err) == exitUnreachable || model.CodeOf(err) == model.Unknown
@@ -239,7 +230,7 @@ func pollUntil(ctx context.Context, check func() (done bool, err error)) error {
 			return err
 		}
 
-		if !sleep(ctx, pollInterval) {
+		if !sleep.For(ctx, pollInterval) {
 			return context.Cause(ctx)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/core/host/advisory"
+	"github.com/muster-hq/muster/internal/sleep"
 	"github.com/muster-hq/muster/internal/vuln"
 )
 
@@ -49,9 +50,7 @@ func (d *duties) updateAdvisories(ctx context.Context, lead *cluster.Lead) error
 			d.log.Warn("some security advisories were not updated", "error", err)
 		}
 
-		select {
-		case <-time.After(advisoriesCheck):
-		case <-ctx.Done():
+		if !sleep.For(ctx, advisoriesCheck) {
 			return nil
 		}
 	}

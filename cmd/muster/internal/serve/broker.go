@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/dispatch"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -77,9 +78,7 @@ func (d *duties) followBroker(ctx context.Context, _ *cluster.Lead, n *cluster.N
 	}
 
 	for {
-		select {
-		case <-time.After(brokerCheckInterval):
-		case <-ctx.Done():
+		if !sleep.For(ctx, brokerCheckInterval) {
 			return nil
 		}
 

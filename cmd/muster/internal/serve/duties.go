@@ -38,6 +38,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/atomicfile"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // duties holds what the leader's background tasks share. A duty may start before cluster.Open has returned, so those
@@ -131,9 +132,7 @@ func (d *duties) repeat(
 				d.log.Info(done, "number", deleted)
 			}
 
-			select {
-			case <-time.After(next):
-			case <-ctx.Done():
+			if !sleep.For(ctx, next) {
 				return nil
 			}
 		}

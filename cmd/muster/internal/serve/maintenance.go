@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/webhook"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // How often changes are checked for expiry, and old ones deleted.
@@ -45,9 +46,7 @@ func (d *duties) cleanChanges(ctx context.Context, lead *cluster.Lead) error {
 			}
 		}
 
-		select {
-		case <-time.After(min(expireInterval, d.cfg.Changes.Expiry)):
-		case <-ctx.Done():
+		if !sleep.For(ctx, min(expireInterval, d.cfg.Changes.Expiry)) {
 			return nil
 		}
 	}
@@ -59,12 +58,11 @@ const historyDelay = 5 * time.Minute
 // delayed returns a duty that begins after historyDelay.
 func delayed(duty cluster.Duty) cluster.Duty {
 	return func(ctx context.Context, lead *cluster.Lead) error {
-		select {
-		case <-time.After(historyDelay):
-			return duty(ctx, lead)
-		case <-ctx.Done():
+		if !sleep.For(ctx, historyDelay) {
 			return nil
 		}
+
+		return duty(ctx, lead)
 	}
 }
 
@@ -161,12 +159,8 @@ func (d *duties) compactLogs(ctx context.Context, lead *cluster.Lead) error {
 // waitForChunks waits until the logs should be compacted again: after compactLogsInterval, or earlier if too many
 // chunks are uncompressed. It returns nil when ctx ends.
 func waitForChunks(ctx context.Context, lead *cluster.Lead) error {
-	tick := time.NewTicker(compactLogsCheck)
-	defer tick.Stop()
 	for range compactLogsInterval / compactLogsCheck {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if !sleep.For(ctx, compactLogsCheck) {
 			return nil
 		}
 

@@ -24,6 +24,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // metrics holds the Prometheus metrics of one server. docs/reference/metrics.md is generated from them.
@@ -209,9 +210,7 @@ func (m *metrics) countChanges(ctx context.Context, _ *cluster.Lead, n *cluster.
 	}
 
 	for before := n.Local(); n.Store().WaitIndex(ctx, before.Index()+1) == nil; {
-		select {
-		case <-time.After(time.Second): // for many commits at once
-		case <-ctx.Done():
+		if !sleep.For(ctx, time.Second) { // for many commits at once
 			return nil
 		}
 

@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/muster-hq/muster/cluster/backup"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // secretFile is a file with a secret. It is read at each use, so it can be replaced while the node runs. While it is
@@ -129,10 +130,7 @@ func watchHangups(logs *nodeLog, configured func() (string, error)) (hangups <-c
 				logs.log.Error("SIGHUP: the configuration is invalid; the log level stays as it is", "error", err)
 			}
 
-			select {
-			case notifications <- struct{}{}:
-			default:
-			}
+			sleep.Wake(notifications)
 		}
 	}()
 

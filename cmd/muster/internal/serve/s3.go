@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/cluster/backup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // s3Config configures the leader's backups to S3.
@@ -150,12 +151,11 @@ func (d *duties) uploadBackups(ctx context.Context, lead *cluster.Lead, n *clust
 	}
 
 	for last := d.cfg.Backup.last(view); ctx.Err() == nil; {
-		select {
-		case <-time.After(d.cfg.Backup.wait(last, time.Now())):
-			last = d.backUp(ctx, n, last)
-		case <-ctx.Done():
+		if !sleep.For(ctx, d.cfg.Backup.wait(last, time.Now())) {
 			return nil
 		}
+
+		last = d.backUp(ctx, n, last)
 
 		// An error must not restart the duty, which would upload again at once.
 		err := lead.Update(ctx, func(tx *state.Tx) error {

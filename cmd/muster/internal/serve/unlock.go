@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/pki"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // defineUnlock registers the settings that encrypt the node's keys.
@@ -106,9 +107,7 @@ func (m *server) unlock(ctx context.Context) (pki.Dir, error) {
 			m.cfg.waiting("Waiting for the unlock command")
 		}
 
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !sleep.For(ctx, pause) {
 			return keys, err
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/cluster/pki"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // certCheckInterval is how often the certificate's files are checked for changes, at most.
@@ -193,17 +194,9 @@ func (p *certPair) warnings() (all []string) {
 
 // logWarnings logs the node's warnings immediately and then once a day, until ctx ends.
 func logWarnings(ctx context.Context, warnings func() []string, log *slog.Logger) {
-	tick := time.NewTicker(day)
-	defer tick.Stop()
-	for {
+	for range sleep.Every(ctx, day) {
 		for _, w := range warnings() {
 			log.Warn(w)
-		}
-
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
 		}
 	}
 }
