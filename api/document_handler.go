@@ -59,12 +59,7 @@ func noteOutputShown(c *call, command string) {
 }
 
 func nameOfHost(r state.Reader, h *model.HostRow) spec.HostName {
-	name := spec.HostName{Host: h.Name}
-	if env, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
-		name.Environment = env.Name
-	}
-
-	return name
+	return spec.HostName{Host: h.Name, Environment: lookup.EnvironmentName(r, h.EnvID())}
 }
 
 // describeDocument returns the metadata of one version of a host's inventory document, without its value. For the

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
@@ -467,11 +468,7 @@ func withHostNames(r state.Reader, at scope, err error) error {
 			continue
 		}
 
-		env := ""
-		if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
-			env = e.Name
-		}
-
+		env := lookup.EnvironmentName(r, h.EnvID())
 		out.Messages = append(out.Messages, env+"/"+h.Name)
 	}
 

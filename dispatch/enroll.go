@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/enrollment"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
@@ -167,14 +168,8 @@ func (d *Dispatcher) enrollAnswer(orgID string, e wire.Enroll, a *model.Agent, r
 
 	// The names are informational, so a missing row only leaves its name empty.
 	w := wire.Welcome{Agent: a.ID, OrgID: a.OrgID, Epoch: view.Epoch()}
-	if o, ok := state.Get[model.OrganizationRow](view, a.OrgID); ok {
-		w.Organization = o.Name
-	}
-
-	if e, ok := state.Get[model.EnvironmentRow](view, a.EnvID); ok {
-		w.Environment = e.Name
-	}
-
+	w.Organization = lookup.OrganizationName(view, a.OrgID)
+	w.Environment = lookup.EnvironmentName(view, a.EnvID)
 	if h, ok := state.Get[model.HostRow](view, a.HostID); ok {
 		w.Host = h.Name
 	}

@@ -73,9 +73,7 @@ func ApplicationContext(r state.Reader, c *model.ContextRow, show lookup.Show) m
 
 	if h, ok := state.Get[model.HostRow](r, c.HostID); ok {
 		doc.Host = h.Name
-		if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
-			doc.Environment = e.Name
-		}
+		doc.Environment = lookup.EnvironmentName(r, h.EnvID())
 	}
 
 	return doc
@@ -104,9 +102,7 @@ func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 		doc.Roles = append(doc.Roles, role.Name)
 	}
 
-	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
-		doc.Environment = e.Name
-	}
+	doc.Environment = lookup.EnvironmentName(r, h.EnvID())
 
 	// An error means that the host has no platform or distribution, so the field stays nil.
 	if _, p, err := lookup.PlatformOf(r, h.OrgID, h.ID); err == nil {

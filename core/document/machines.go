@@ -21,10 +21,7 @@ func placeOf(r state.Reader, hostID string) (org, env, host string) {
 		return "", "", ""
 	}
 
-	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
-		env = e.Name
-	}
-
+	env = lookup.EnvironmentName(r, h.EnvID())
 	return lookup.OrganizationName(r, h.OrgID), env, h.Name
 }
 
@@ -165,10 +162,7 @@ func Machine(r state.Reader, orgID, hostID string) (model.Machine, error) {
 		Hostname:     h.Name,
 		Locked:       machine.Locked,
 		Properties:   slices.Clone(machine.Properties),
-	}
-
-	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
-		doc.Environment = e.Name
+		Environment:  lookup.EnvironmentName(r, h.EnvID()),
 	}
 
 	if name, ok := machine.Property("hostname"); ok {
@@ -179,12 +173,10 @@ func Machine(r state.Reader, orgID, hostID string) (model.Machine, error) {
 		doc.SynapseState = model.SynapseNone
 	}
 
-	if a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID)); ok {
-		if p, ok := state.Get[model.Presence](r, a.ID); ok {
-			doc.AgentVersion = p.Version
-			if p.Up {
-				doc.SynapseState = model.SynapseUp
-			}
+	if p, ok := lookup.PresenceOf(r, hostID); ok {
+		doc.AgentVersion = p.Version
+		if p.Up {
+			doc.SynapseState = model.SynapseUp
 		}
 	}
 

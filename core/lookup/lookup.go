@@ -250,6 +250,26 @@ func OrganizationName(r state.Reader, orgID string) string {
 	return ""
 }
 
+// EnvironmentName returns the name of an environment, or "" if it does not exist.
+func EnvironmentName(r state.Reader, envID string) string {
+	if env, ok := state.Get[model.EnvironmentRow](r, envID); ok {
+		return env.Name
+	}
+
+	return ""
+}
+
+// PresenceOf returns what is known about the connection of a host's agent. It returns false if the host has no agent,
+// or nothing has been recorded about it yet.
+func PresenceOf(r state.Reader, hostID string) (*model.Presence, bool) {
+	agent, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
+	if !ok {
+		return nil, false
+	}
+
+	return state.Get[model.Presence](r, agent.ID)
+}
+
 // TemplatedByID finds an application, a platform or a distribution of an organization. It can return a NotFound error.
 func TemplatedByID(r state.Reader, orgID, id string) (model.TemplatedRow, error) {
 	var k model.TemplatedRow

@@ -134,12 +134,7 @@ func disconnectedSince(r state.Reader, c *model.Change, cutoff time.Time) (since
 		return time.Time{}, false
 	}
 
-	agent, ok := state.Find[model.Agent](r, model.AgentOfHost(c.HostID))
-	if !ok {
-		return time.Time{}, false
-	}
-
-	presence, ok := state.Get[model.Presence](r, agent.ID)
+	presence, ok := lookup.PresenceOf(r, c.HostID)
 	if !ok {
 		return time.Time{}, false
 	}

@@ -236,10 +236,7 @@ func changeView(
 		doc.Rollout = ro.ID
 	}
 
-	if e, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
-		doc.Environment = e.Name
-	}
-
+	doc.Environment = lookup.EnvironmentName(r, host.EnvID())
 	tasks := agents.VisibleTasks(lookup.WithTasks(r, change), see)
 	doc.Tasks = make([]model.TaskView, len(tasks))
 
@@ -571,9 +568,6 @@ func awaitedTurn(r state.Reader, host *model.HostRow) []model.ChangeView {
 		doc.OrderNum = counter.Next
 	}
 
-	if env, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
-		doc.Environment = env.Name
-	}
-
+	doc.Environment = lookup.EnvironmentName(r, host.EnvID())
 	return []model.ChangeView{doc}
 }

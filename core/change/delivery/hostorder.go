@@ -219,11 +219,10 @@ func IsUnreachable(r state.Reader, hostID string) bool {
 		return false // its turn ends immediately
 	}
 
-	agent, enrolled := state.Find[model.Agent](r, model.AgentOfHost(hostID))
-	if host.Pause != nil || !enrolled {
+	if host.Pause != nil {
 		return true
 	}
 
-	presence, known := state.Get[model.Presence](r, agent.ID)
+	presence, known := lookup.PresenceOf(r, hostID)
 	return !known || !presence.Up || agents.BlockedReason(r, hostID) != ""
 }

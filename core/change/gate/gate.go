@@ -12,6 +12,7 @@ import (
 	"time"
 	_ "time/tzdata" // all nodes must know the time zones of windows
 
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
@@ -76,7 +77,7 @@ func Examine(tx *state.Tx, req Request) (Verdict, error) {
 // examineEnvironment adds the requirements of one environment's gates (approval, maintenance windows and a limit on
 // concurrent hosts) to the verdict v.
 func (v *Verdict) examineEnvironment(tx *state.Tx, req Request, envID string) {
-	prefix := "environment " + environmentName(tx.Before(), envID) + ": "
+	prefix := "environment " + lookup.EnvironmentName(tx.Before(), envID) + ": "
 	if reason := v.effects.approvalReason(tx, envID, Person(tx, req.Actor)); reason != "" && req.ApproverID == "" {
 		v.Approval = true
 		v.Reasons = append(v.Reasons, prefix+"a second person must approve, because "+reason)
@@ -264,19 +265,11 @@ func report(tx *state.Tx, orgID, object, text string) error {
 	return notify.Organization(tx, model.NoticeGate, orgID, object, text)
 }
 
-func environmentName(r state.Reader, id string) string {
-	if e, ok := state.Get[model.EnvironmentRow](r, id); ok {
-		return e.Name
-	}
-
-	return ""
-}
-
 // environmentNames returns the sorted names of the environments that still exist.
 func environmentNames(r state.Reader, ids []string) []string {
 	names := []string{}
 	for _, id := range ids {
-		if name := environmentName(r, id); name != "" {
+		if name := lookup.EnvironmentName(r, id); name != "" {
 			names = append(names, name)
 		}
 	}

@@ -62,11 +62,7 @@ func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool
 			continue
 		}
 
-		place := hostPlace{host: host}
-		if env, ok := state.Get[model.EnvironmentRow](tx, host.EnvID()); ok {
-			place.env = env.Name
-		}
-
+		place := hostPlace{host: host, env: lookup.EnvironmentName(tx, host.EnvID())}
 		places = append(places, place)
 	}
 

@@ -326,11 +326,7 @@ func (x *impact) handlers(hostRow *model.HostRow, app *model.ApplicationRow, run
 		return
 	}
 
-	host := model.ImpactedHost{Name: hostRow.Name}
-	if e, ok := state.Get[model.EnvironmentRow](x.r, hostRow.EnvID()); ok {
-		host.Environment = e.Name
-	}
-
+	host := model.ImpactedHost{Name: hostRow.Name, Environment: lookup.EnvironmentName(x.r, hostRow.EnvID())}
 	item.Hosts = append(item.Hosts, host)
 }
 

@@ -191,18 +191,13 @@ func (re *Renderer) render(t *freemarker.Template) (string, []model.Source, erro
 const HostVariable = "_host"
 
 func hostVariableOf(r state.Reader, host *model.HostRow) resolve.HostAttributes {
-	variable := resolve.HostAttributes{
+	return resolve.HostAttributes{
 		ID:           templateID(r, host),
 		Name:         acceptedName(r, host),
 		Description:  host.Description,
 		Organization: lookup.OrganizationName(r, host.OrgID),
+		Environment:  lookup.EnvironmentName(r, host.EnvID()),
 	}
-
-	if env, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
-		variable.Environment = env.Name
-	}
-
-	return variable
 }
 
 // hostSeenBy returns the attributes of a host as the templates of a chain see them.

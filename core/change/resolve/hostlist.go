@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -29,11 +30,7 @@ func (e *Effective) limitHostList(r state.Reader, chain Chain) {
 			continue
 		}
 
-		key := listedFor{members: &e.Value[0], selector: e.selector}
-		if env, ok := state.Get[model.EnvironmentRow](r, owner.ID); ok {
-			key.environment = env.Name
-		}
-
+		key := listedFor{members: &e.Value[0], selector: e.selector, environment: lookup.EnvironmentName(r, owner.ID)}
 		e.Value = state.Cached(r, key, func() json.RawMessage {
 			return visibleMembers(e.Value, key.selector, key.environment)
 		})

@@ -3,6 +3,7 @@ package revision
 import (
 	"slices"
 
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -45,11 +46,7 @@ func TrackOfHost(r state.Reader, hostID string) model.TrackID {
 
 // TrackName returns the name of a track's environment, or "" for the main track and for a deleted environment.
 func TrackName(r state.Reader, track model.TrackID) string {
-	if env, ok := state.Get[model.EnvironmentRow](r, string(track)); ok {
-		return env.Name
-	}
-
-	return ""
+	return lookup.EnvironmentName(r, string(track))
 }
 
 // SourceEnvironment returns the environment from which a track is promoted, or nil for the main track.

@@ -242,7 +242,7 @@ func (t *target) stillHas(action *model.HostAction) bool {
 
 		return bytes.Equal(model.ToJSON(current.Value), model.ToJSON(action.Value))
 	case "move":
-		return environmentName(t.tx, t.host.EnvID()) == action.Environment
+		return lookup.EnvironmentName(t.tx, t.host.EnvID()) == action.Environment
 	case "label":
 		// A nil value means that the action removes the label.
 		for key, value := range action.Labels {
@@ -331,7 +331,7 @@ func (t *target) set() error {
 }
 
 func (t *target) move() error {
-	from := environmentName(t.tx, t.host.EnvID())
+	from := lookup.EnvironmentName(t.tx, t.host.EnvID())
 	if from == t.Environment {
 		return needless("it is in that environment already")
 	}

@@ -82,12 +82,7 @@ func isAway(r state.Reader, row *model.RolloutHostRow) bool {
 		return true
 	}
 
-	agent, ok := state.Find[model.Agent](r, model.AgentOfHost(row.HostID))
-	if !ok {
-		return false
-	}
-
-	presence, known := state.Get[model.Presence](r, agent.ID)
+	presence, known := lookup.PresenceOf(r, row.HostID)
 	return known && !presence.Up
 }
 
@@ -102,7 +97,7 @@ func (v Viewer) conflicts(s status) (found []model.RolloutFailure) {
 
 		envID, name := v.placeOf(row)
 		found = append(found, model.RolloutFailure{
-			Environment: environmentName(v.State, envID),
+			Environment: lookup.EnvironmentName(v.State, envID),
 			Host:        name,
 			OrderNum:    orderNum,
 			Description: v.title(s),
@@ -237,7 +232,7 @@ func (v Viewer) missed(s status) (found []model.RolloutFailure) {
 	for _, row := range rows[:min(len(rows), maxFailures)] {
 		envID, name := v.placeOf(row)
 		found = append(found, model.RolloutFailure{
-			Environment: environmentName(v.State, envID),
+			Environment: lookup.EnvironmentName(v.State, envID),
 			Host:        name,
 			OrderNum:    -1,
 			Error:       row.Reason,

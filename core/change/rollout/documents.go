@@ -230,7 +230,7 @@ func (v Viewer) describe(all, visible status) model.Rollout {
 	// Cause says where the request was made.
 	if v.mayRead(visible.Cause.EnvID, visible.Cause.HostID) {
 		doc.Request = visible.Cause.Request
-		doc.Environment = environmentName(v.State, visible.Cause.EnvID)
+		doc.Environment = lookup.EnvironmentName(v.State, visible.Cause.EnvID)
 	}
 
 	if len(visible.rows) == len(all.rows) { // the query may name hidden hosts
@@ -582,7 +582,7 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 	envID, name := v.placeOf(row)
 	doc := model.RolloutHost{
 		UUID:        row.HostID,
-		Environment: environmentName(v.State, envID),
+		Environment: lookup.EnvironmentName(v.State, envID),
 		Host:        name,
 		State:       v.shownState(s, row),
 		Wave:        row.Wave,
@@ -721,12 +721,4 @@ func firstChange(h model.RolloutHost) int {
 	}
 
 	return h.Changes[0]
-}
-
-func environmentName(r state.Reader, id string) string {
-	if e, ok := state.Get[model.EnvironmentRow](r, id); ok {
-		return e.Name
-	}
-
-	return ""
 }

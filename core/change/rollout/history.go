@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/document"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -344,7 +345,7 @@ func (h History) describeHosts(
 	var hosts []namedHost
 	for _, row := range rows {
 		if host, ok := state.Get[model.HostRow](h.viewer.State, row.HostID); ok && h.viewer.mayRead(host.EnvID(), host.ID) {
-			hosts = append(hosts, namedHost{environmentName(h.viewer.State, host.EnvID()), host.Name, row})
+			hosts = append(hosts, namedHost{lookup.EnvironmentName(h.viewer.State, host.EnvID()), host.Name, row})
 		}
 	}
 

@@ -87,7 +87,7 @@ func (w World) previewOperations(
 		}
 
 		all = append(all, model.PlanOperations{
-			Host:       environmentName(tx, h.EnvID()) + "/" + h.Name,
+			Host:       lookup.EnvironmentName(tx, h.EnvID()) + "/" + h.Name,
 			Operations: operations,
 		})
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -32,7 +33,7 @@ func (v Viewer) withOutput(ro *model.RolloutRow) (status, error) {
 
 func (v Viewer) fullName(row *model.RolloutHostRow) string {
 	envID, name := v.placeOf(row)
-	return environmentName(v.State, envID) + "/" + name
+	return lookup.EnvironmentName(v.State, envID) + "/" + name
 }
 
 // OutputHosts returns the names of the hosts of a rollout whose output the caller may see, by id. It returns a

@@ -92,7 +92,7 @@ func (p *Repairs) newRollout(tx *state.Tx, waves model.Waves) (_ *model.RolloutR
 	}
 
 	ro := delivery.NewRollout(tx, p.OrgID)
-	ro.Title = "Repair the hosts of " + cmp.Or(p.Site, environmentName(tx, p.EnvID))
+	ro.Title = "Repair the hosts of " + cmp.Or(p.Site, lookup.EnvironmentName(tx, p.EnvID))
 	ro.Action = &model.HostAction{Action: actionRepair}
 	ro.Site = p.Site
 	ro.Repair.Track = model.TrackID(p.EnvID)

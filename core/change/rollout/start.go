@@ -131,7 +131,7 @@ func (w World) startAsEdit(
 func (w World) writeAll(tx *state.Tx, action *model.HostAction, hosts []*model.HostRow) (out model.Plan, err error) {
 	def := actionsByName()[action.Action]
 	for _, host := range hosts {
-		name := environmentName(tx, host.EnvID()) + "/" + host.Name
+		name := lookup.EnvironmentName(tx, host.EnvID()) + "/" + host.Name
 		out.Selected = append(out.Selected, name)
 		t := &target{HostAction: *action, tx: tx, world: w, host: host}
 		switch err := t.runIfApplies(def); {
@@ -308,7 +308,7 @@ func (w World) preview(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRo
 	out := model.Plan{Description: ro.Title}
 	tried := 0
 	for _, host := range hosts {
-		name := environmentName(tx, host.EnvID()) + "/" + host.Name
+		name := lookup.EnvironmentName(tx, host.EnvID()) + "/" + host.Name
 		out.Selected = append(out.Selected, name)
 		if tried >= maxTried && !actionOf(ro).executes() { // a command renders nothing
 			if err := w.checkApplies(tx, ro, host); isMiss(err) {

@@ -126,7 +126,7 @@ func (w World) Impact(r state.Reader, owner model.Owner, key string, actor model
 			if w.May(r, actor, host, model.PermOperate) {
 				impact.Hosts = append(impact.Hosts, model.ImpactedHost{
 					Name:        host.Name,
-					Environment: environmentName(r, host.EnvID()),
+					Environment: lookup.EnvironmentName(r, host.EnvID()),
 				})
 			}
 		}

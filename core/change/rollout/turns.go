@@ -349,7 +349,7 @@ func interpolate(r state.Reader, argv []string, h *model.HostRow) ([]string, err
 		case "name":
 			return h.Name, true
 		case "environment":
-			return environmentName(r, h.EnvID()), true
+			return lookup.EnvironmentName(r, h.EnvID()), true
 		}
 
 		// The command must not see a label that the host has yet to receive.

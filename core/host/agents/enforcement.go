@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -60,7 +61,7 @@ func Enforcement(r state.Reader, h *model.HostRow, resources bool) model.Enforce
 		Resources:      []model.EnforcedResource{},
 	}
 
-	if p, ok := presenceOfHost(r, h.ID); ok {
+	if p, ok := lookup.PresenceOf(r, h.ID); ok {
 		out.Agent = "disconnected"
 		if p.Up {
 			out.Agent = "connected"
@@ -120,19 +121,10 @@ func enforcedResources(r state.Reader, h *model.HostRow, hostRule model.Effectiv
 	return resources
 }
 
-func presenceOfHost(r state.Reader, hostID string) (*model.Presence, bool) {
-	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
-	if !ok {
-		return nil, false
-	}
-
-	return state.Get[model.Presence](r, a.ID)
-}
-
 // LocalPause describes a pause that someone started on the host's machine itself, or returns "" if there is none or the
 // agent is offline.
 func LocalPause(r state.Reader, hostID string) string {
-	if p, ok := presenceOfHost(r, hostID); ok && p.Up {
+	if p, ok := lookup.PresenceOf(r, hostID); ok && p.Up {
 		return p.Pause.Local
 	}
 

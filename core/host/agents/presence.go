@@ -3,6 +3,7 @@ package agents
 import (
 	"time"
 
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -55,12 +56,7 @@ const problemText = "the agent cannot work: "
 
 // Problem returns why the agent of a host cannot work until a person steps in, or "".
 func Problem(r state.Reader, hostID string) string {
-	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
-	if !ok {
-		return ""
-	}
-
-	switch p, ok := state.Get[model.Presence](r, a.ID); {
+	switch p, ok := lookup.PresenceOf(r, hostID); {
 	case ok && p.Copied:
 		return copiedText
 	case ok && p.Up && p.Problem != "":

@@ -53,11 +53,6 @@ func ExpireReboot(tx *state.Tx, id string) error {
 // AwaitsRestart reports whether a host's agent has run before, but has not restarted and reconnected after the
 // specified time.
 func AwaitsRestart(r state.Reader, hostID string, since time.Time) bool {
-	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
-	if !ok {
-		return false
-	}
-
-	p, ok := state.Get[model.Presence](r, a.ID)
+	p, ok := lookup.PresenceOf(r, hostID)
 	return ok && !p.Started.IsZero() && !(p.Up && p.Restarted.After(since))
 }

@@ -260,12 +260,7 @@ func isIncomplete(c *model.DriftRow) bool {
 }
 
 func isOffline(r state.Reader, hostID string) bool {
-	agent, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
-	if !ok {
-		return false
-	}
-
-	presence, ok := state.Get[model.Presence](r, agent.ID)
+	presence, ok := lookup.PresenceOf(r, hostID)
 	return ok && !presence.Up
 }
 

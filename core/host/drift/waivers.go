@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -190,9 +191,7 @@ func subjectOf(r state.Reader, res *model.HostResource, c *model.DriftRow) model
 	s := model.Subject{Resource: agents.OriginOf(r, res).ID()}
 	if h, ok := state.Get[model.HostRow](r, res.HostID); ok {
 		s.Host = h.Name
-		if env, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
-			s.Environment = env.Name
-		}
+		s.Environment = lookup.EnvironmentName(r, h.EnvID())
 	}
 
 	if c != nil {

@@ -351,11 +351,9 @@ func releaseHost(tx *state.Tx, h *model.HostRow, token *model.EnrollToken) error
 		return nil
 	}
 
-	if a, ok := state.Find[model.Agent](tx, model.AgentOfHost(h.ID)); ok {
-		if p, ok := state.Get[model.Presence](tx, a.ID); ok && p.Up {
-			return model.Errorf(model.Conflict,
-				"the host %q has a machine whose agent is connected: stop that agent first, or choose another name", h.Name)
-		}
+	if p, ok := lookup.PresenceOf(tx, h.ID); ok && p.Up {
+		return model.Errorf(model.Conflict,
+			"the host %q has a machine whose agent is connected: stop that agent first, or choose another name", h.Name)
 	}
 
 	return reenroll(tx, h.OrgID, h.ID, token)

@@ -103,10 +103,7 @@ func (m *RoleMatcher) Match(r state.Reader, row *model.HostRow) map[string]Match
 	}
 
 	h := &Host{record: rec, Summary: rec.base}
-	if env, ok := state.Get[model.EnvironmentRow](r, row.EnvID()); ok {
-		h.Summary.Environment = env.Name
-	}
-
+	h.Summary.Environment = lookup.EnvironmentName(r, row.EnvID())
 	results := map[string]Match{}
 	for _, role := range m.Roles {
 		if role.Err != nil || (role.readsName() && lookup.Quarantine(r, row.ID).HidesName(row)) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -98,12 +99,7 @@ func Awaited(r state.Reader, runID, hostID string) bool {
 
 // Online reports whether a host has an agent that is connected.
 func Online(r state.Reader, hostID string) bool {
-	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
-	if !ok {
-		return false
-	}
-
-	p, ok := state.Get[model.Presence](r, a.ID)
+	p, ok := lookup.PresenceOf(r, hostID)
 	return ok && p.Up
 }
 

@@ -117,13 +117,11 @@ func checkNotMigrated(r state.Reader, h *model.HostRow, i *model.MachineRow) err
 		return nil
 	}
 
-	if a, ok := state.Find[model.Agent](r, model.AgentOfHost(h.ID)); ok {
-		if p, ok := state.Get[model.Presence](r, a.ID); ok && p.Up {
-			return model.Errorf(model.Conflict,
-				"the machine of host %q is no longer on its platform, but its agent is connected, so it probably runs elsewhere "+
-					"on the same disk: keep it with muster machine forget, or turn it off and wait until its agent is disconnected",
-				h.Name)
-		}
+	if p, ok := lookup.PresenceOf(r, h.ID); ok && p.Up {
+		return model.Errorf(model.Conflict,
+			"the machine of host %q is no longer on its platform, but its agent is connected, so it probably runs elsewhere "+
+				"on the same disk: keep it with muster machine forget, or turn it off and wait until its agent is disconnected",
+			h.Name)
 	}
 
 	return nil

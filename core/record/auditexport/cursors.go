@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -84,10 +85,7 @@ func (c *collector) addLog(log string) {
 	cursor := cursorOf(c.view, log)
 	common := Line{Log: log}
 	_, orgID, _ := model.LogOwner(log)
-	if org, ok := state.Get[model.OrganizationRow](c.view, orgID); ok {
-		common.Organization = org.Name
-	}
-
+	common.Organization = lookup.OrganizationName(c.view, orgID)
 	state.ReadLog(c.view, log, state.LogRange{From: cursor.FirstUnsent()}, func(l state.LogRecord) bool {
 		// Records that expired before the export was first turned on are not a loss.
 		expired := l.Seq - cursor.FirstUnsent()
