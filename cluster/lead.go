@@ -343,14 +343,8 @@ func (n *Node) runDuty(ctx context.Context, lead *Lead, d NamedDuty) {
 // runOnce runs the duty once. It turns the panic caused by an unreadable row into an error, so that a damaged node can
 // shut down cleanly.
 func (d NamedDuty) runOnce(ctx context.Context, lead *Lead) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			var ok bool
-			if err, ok = state.Unreadable(p); !ok {
-				panic(p)
-			}
-		}
-	}()
+	defer state.CatchUnreadable(&err)
+
 	return d.Run(ctx, lead)
 }
 

@@ -255,14 +255,7 @@ func getSealed[T any, P interface {
 	*T
 	state.Row
 }](r state.Reader, key string) (row *T, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			var ok bool
-			if err, ok = state.Unreadable(p); !ok {
-				panic(p)
-			}
-		}
-	}()
+	defer state.CatchUnreadable(&err)
 
 	row, ok := state.Get[T, P](r, key)
 	if !ok {

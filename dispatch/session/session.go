@@ -266,7 +266,7 @@ func (s *session) write(lines []byte) error {
 
 // readSecrets updates the secrets that are masked in the recording, at most once a second.
 func (s *session) readSecrets() (err error) {
-	defer catchUnreadable(&err)
+	defer state.CatchUnreadable(&err)
 
 	view := s.relay.cfg.Store.Local()
 	if view.Index() == s.secretsIndex || time.Since(s.secretsRead) < time.Second {
@@ -281,17 +281,6 @@ func (s *session) readSecrets() (err error) {
 	s.secretsIndex = view.Index()
 	s.secretsRead = time.Now()
 	return nil
-}
-
-// catchUnreadable must be deferred. Reading a row that cannot be decrypted panics, which must end only one session.
-func catchUnreadable(err *error) {
-	if p := recover(); p != nil {
-		var isUnreadable bool
-		*err, isUnreadable = state.Unreadable(p)
-		if !isUnreadable {
-			panic(p)
-		}
-	}
 }
 
 // watch returns when the session has ended, and ends it when it may not continue.
@@ -311,7 +300,7 @@ func (s *session) check() {
 // endReason returns the reason why the SSH session must end, or nil if it may continue. It only reads this node's local
 // state, so any node can end a session by writing its row, without sending a message.
 func (s *session) endReason() (err error) {
-	defer catchUnreadable(&err)
+	defer state.CatchUnreadable(&err)
 
 	view := s.relay.cfg.Store.Local().WithTime(time.Now()) // logins expire without a write
 	row, exists := state.Get[model.HostSessionRow](view, s.row.ID)

@@ -51,22 +51,17 @@ func (r *Relay) Run(ctx context.Context, ln net.Listener) {
 // repeat calls work every upkeepInterval until ctx ends. Reading a row that cannot be decrypted panics, so repeat
 // recovers from that, logs it, and continues with the next call.
 func (r *Relay) repeat(ctx context.Context, work func(context.Context)) {
-	once := func() {
-		defer func() {
-			if p := recover(); p != nil {
-				err, unreadable := state.Unreadable(p)
-				if !unreadable {
-					panic(p)
-				}
+	once := func() (err error) {
+		defer state.CatchUnreadable(&err)
 
-				r.cfg.Log.Warn("a session cannot be read", "error", err)
-			}
-		}()
 		work(ctx)
+		return nil
 	}
 
 	for sleep.For(ctx, upkeepInterval) {
-		once()
+		if err := once(); err != nil {
+			r.cfg.Log.Warn("a session cannot be read", "error", err)
+		}
 	}
 }
 

@@ -29,16 +29,8 @@ func InDryRun(r Reader) bool {
 
 // Try runs fn in a dry run. Like Store.Attempt, it returns an error if a stored row cannot be read.
 func (tx *Tx) Try(fn func(*Tx) error) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			bad, ok := Unreadable(p)
-			if !ok {
-				panic(p)
-			}
+	defer CatchUnreadable(&err)
 
-			err = bad
-		}
-	}()
 	if !tx.dryRun {
 		return errNotDryRun
 	}

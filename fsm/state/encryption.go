@@ -295,6 +295,22 @@ func Unreadable(p any) (error, bool) {
 	return unreadable(bad.err), true
 }
 
+// CatchUnreadable recovers from the panics that Unreadable handles, and stores their error in *err. Any other panic
+// continues. It works only if it is deferred directly.
+func CatchUnreadable(err *error) {
+	p := recover()
+	if p == nil {
+		return
+	}
+
+	cause, ok := Unreadable(p)
+	if !ok {
+		panic(p)
+	}
+
+	*err = cause
+}
+
 // sealingKeys returns the encryption key of each domain in which the transaction writes rows. It also reads the row of
 // these keys, so the commit conflicts with a rotation of the key.
 func (tx *Tx) sealingKeys() (map[string]*seal.DataKey, error) {

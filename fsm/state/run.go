@@ -12,17 +12,7 @@ import (
 // Attempt runs fn once in a new transaction. It returns the commit to propose, or nil if fn wrote nothing. It returns
 // errors of fn unchanged, and an error if a stored row cannot be read.
 func (s *Store) Attempt(o TxOptions, fn func(*Tx) error) (c *Commit, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			bad, ok := Unreadable(p)
-			if !ok {
-				panic(p)
-			}
-
-			c = nil
-			err = bad
-		}
-	}()
+	defer CatchUnreadable(&err)
 
 	tx := s.Begin(o)
 	if err := fn(tx); err != nil {

@@ -267,14 +267,8 @@ func (c *counters) countEnded(before, now *state.View) {
 
 // catchUnreadable calls read, and returns an error if it met a row that this node cannot decrypt.
 func catchUnreadable(read func()) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			var ok bool
-			if err, ok = state.Unreadable(p); !ok {
-				panic(p)
-			}
-		}
-	}()
+	defer state.CatchUnreadable(&err)
+
 	read()
 	return nil
 }
