@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/exactjson"
 	"github.com/muster-hq/muster/internal/jsonschema"
 	"github.com/muster-hq/muster/internal/pattern"
 )
@@ -204,9 +205,7 @@ func parseObject(data []byte, maxBytes, depth int) (object resource.State, err e
 			syntax.ByteOffset+1)
 	}
 
-	decoder := json.NewDecoder(bytes.NewReader(value))
-	decoder.UseNumber()
-	if decoder.Decode(&object) != nil || object == nil {
+	if exactjson.Decode(value, &object) != nil || object == nil {
 		return nil, errors.New("it is not a JSON object")
 	}
 

@@ -1,7 +1,6 @@
 package plugin
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/exactjson"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
@@ -86,9 +86,7 @@ func (c *Type) Restore(ctx context.Context, id string, release resource.Release)
 
 	var old original
 	if len(release.State) > 0 {
-		decoder := json.NewDecoder(bytes.NewReader(release.State))
-		decoder.UseNumber()
-		err = decoder.Decode(&old)
+		err = exactjson.Decode(release.State, &old)
 	}
 
 	if err = errors.Join(err, checkName(id)); err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/exactjson"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
@@ -495,10 +496,8 @@ func isEmpty(value any) bool {
 // toYAML returns fields as YAML with sorted keys. It omits empty fields, except for a setting's value.
 func toYAML(fields map[string]any) []byte {
 	// The YAML decoder could read this too, but it compares each key of an object with all the others.
-	decoder := json.NewDecoder(bytes.NewReader(model.ToJSON(fields)))
-	decoder.UseNumber()
 	var decoded map[string]any
-	if err := decoder.Decode(&decoded); err != nil {
+	if err := exactjson.Decode(model.ToJSON(fields), &decoded); err != nil {
 		return append(model.ToJSON(fields), '\n')
 	}
 

@@ -3,7 +3,6 @@ package webhook
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/egress"
+	"github.com/muster-hq/muster/internal/exactjson"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -236,9 +236,7 @@ func parsePath(text string) (e jp.Expr, err error) {
 func result(paths []path, rec *model.DeliveryRecord, answer []byte) model.WebhookResult {
 	res := model.WebhookResult{ReturnCode: rec.Status, Properties: []model.PropertyResult{}}
 	var doc any
-	dec := json.NewDecoder(bytes.NewReader(answer))
-	dec.UseNumber()
-	if dec.Decode(&doc) != nil {
+	if exactjson.Decode(answer, &doc) != nil {
 		doc = nil
 	}
 

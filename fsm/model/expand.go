@@ -14,6 +14,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
+	"github.com/muster-hq/muster/internal/exactjson"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
@@ -587,9 +588,7 @@ func Items(each json.RawMessage, evaluate resourcetype.Evaluator) ([]Item, error
 // the item itself. A list, an object or null is replaced with a short digest.
 func keyOf(item json.RawMessage) string {
 	var decoded any
-	decoder := json.NewDecoder(bytes.NewReader(item))
-	decoder.UseNumber()
-	_ = decoder.Decode(&decoded) // it is a part of valid JSON
+	_ = exactjson.Decode(item, &decoded) // it is a part of valid JSON
 	if object, ok := decoded.(map[string]any); ok && object["name"] != nil {
 		decoded = object["name"]
 	}

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"strings"
+
+	"github.com/muster-hq/muster/internal/exactjson"
 )
 
 // ReferenceField is the only field of a reference, which is the object {"$setting": "KEY"} within a setting's value. It
@@ -95,9 +97,7 @@ func cutReference(value []byte) (before []byte, key string, after []byte, found 
 // secrecy of a key. The elements of a list share one description, so what is secret in one of them is secret in all.
 func SecrecyOfReferences(value json.RawMessage, of func(key string) *Secrecy) *Secrecy {
 	var decoded any
-	decoder := json.NewDecoder(bytes.NewReader(value))
-	decoder.UseNumber()
-	if decoder.Decode(&decoded) != nil {
+	if exactjson.Decode(value, &decoded) != nil {
 		return &Secrecy{all: true}
 	}
 

@@ -1,11 +1,11 @@
 package redact
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
 	"reflect"
 	"strings"
+
+	"github.com/muster-hq/muster/internal/exactjson"
 )
 
 // Fields returns the JSON paths of the fields of a struct type that have the tag `secret:"true"`, such as
@@ -41,10 +41,8 @@ func Fields(t reflect.Type) (paths []string) {
 // JSON decodes a value, and masks the fields at any depth for which isSecret is true. Numbers keep their precision.
 // Invalid JSON is masked as a whole.
 func JSON(raw []byte, mask string, isSecret func(object map[string]any, key string) bool) any {
-	decoder := json.NewDecoder(bytes.NewReader(raw))
-	decoder.UseNumber()
 	var value any
-	if decoder.Decode(&value) != nil {
+	if exactjson.Decode(raw, &value) != nil {
 		return mask
 	}
 

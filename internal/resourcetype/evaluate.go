@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
+
+	"github.com/muster-hq/muster/internal/exactjson"
 )
 
 // Evaluator returns the value of a template as JSON.
@@ -24,7 +26,7 @@ func Evaluate(value any, t reflect.Type, evaluate Evaluator) (_ any, err error) 
 		}
 
 		var typed any
-		err = decodeExact(result, &typed)
+		err = exactjson.Decode(result, &typed)
 		if typed == nil {
 			return omitted{}
 		}
@@ -54,7 +56,7 @@ func convert(value any, t reflect.Type) any {
 	case string:
 		var typed any
 		wantsOtherType := t != nil && t.Kind() != reflect.String
-		if wantsOtherType && json.Valid([]byte(v)) && decodeExact([]byte(v), &typed) == nil {
+		if wantsOtherType && json.Valid([]byte(v)) && exactjson.Decode([]byte(v), &typed) == nil {
 			return convert(typed, t)
 		}
 	case []any:

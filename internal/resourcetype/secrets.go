@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"slices"
 
+	"github.com/muster-hq/muster/internal/exactjson"
 	"github.com/muster-hq/muster/internal/redact"
 )
 
@@ -86,7 +87,7 @@ func (s Secrets) MaskState(state map[string]any) map[string]any {
 		case isBool:
 			out[name] = value
 		case (name == "edits" || name == Differs || slices.Contains(s.public, name)) &&
-			decodeExact(encode(value), &plain) == nil:
+			exactjson.Decode(encode(value), &plain) == nil:
 			out[name] = MapTexts(plain, func(text string) any { return secrets.Mask(text) })
 		default:
 			out[name] = Mask

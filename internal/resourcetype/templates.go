@@ -1,7 +1,6 @@
 package resourcetype
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/muster-hq/muster/internal/exactjson"
 )
 
 // IsTemplate reports whether a string has to be rendered.
@@ -21,7 +22,7 @@ func IsTemplate(text string) bool {
 // never nil, even with an error.
 func ParseObject(attributes json.RawMessage) (map[string]any, error) {
 	var out map[string]any
-	if len(attributes) > 0 && decodeExact(attributes, &out) != nil {
+	if len(attributes) > 0 && exactjson.Decode(attributes, &out) != nil {
 		return map[string]any{}, errors.New("attributes must be an object")
 	}
 
@@ -31,12 +32,6 @@ func ParseObject(attributes json.RawMessage) (map[string]any, error) {
 
 	maps.DeleteFunc(out, func(_ string, v any) bool { return v == nil })
 	return out, nil
-}
-
-func decodeExact(data []byte, into any) error {
-	decoder := json.NewDecoder(bytes.NewReader(data))
-	decoder.UseNumber()
-	return decoder.Decode(into)
 }
 
 // MapTexts returns a copy of a decoded JSON value in which each string is replaced by the result of replace.
@@ -130,7 +125,7 @@ func (d Definition) Render(
 
 		text, err = render(text)
 		var typed any
-		if t == nil || t.Kind() == reflect.String || !json.Valid([]byte(text)) || decodeExact([]byte(text), &typed) != nil {
+		if t == nil || t.Kind() == reflect.String || !json.Valid([]byte(text)) || exactjson.Decode([]byte(text), &typed) != nil {
 			return text
 		}
 

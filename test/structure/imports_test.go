@@ -136,7 +136,7 @@ func TestImportTable(t *testing.T) {
 			may = append(may, "fsm/model/filetree")
 
 			// check strings and values
-			may = append(may, "internal/allow", "internal/resourcetype", "internal/jsonschema",
+			may = append(may, "internal/allow", "internal/exactjson", "internal/resourcetype", "internal/jsonschema",
 				"internal/pattern", "internal/redact", "internal/selector", "internal/typo")
 
 			// judge the inventory by security advisories

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/exactjson"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
@@ -168,9 +169,7 @@ func encodeVariables(vars map[string]json.RawMessage) (string, error) {
 	}
 
 	plain := map[string]any{}
-	decoder := json.NewDecoder(strings.NewReader(string(data)))
-	decoder.UseNumber()
-	if err := decoder.Decode(&plain); err != nil {
+	if err := exactjson.Decode(data, &plain); err != nil {
 		return "", fmt.Errorf("encode vars: %w", err)
 	}
 

@@ -127,11 +127,7 @@ func (m *matcher) newResolver(key, path string) *resolver {
 			return nil
 		}
 
-		var decoded any
-		d := json.NewDecoder(strings.NewReader(value))
-		d.UseNumber()
-		_ = d.Decode(&decoded) // it is valid, or empty if there is no value
-		return inventory.Scalars(decoded, path)
+		return inventory.Scalars(inventory.Decode([]byte(value)), path)
 	})
 
 	r.secret = memoize(func(schema string) bool { return model.ParseSecrecy([]byte(schema)) != nil })

@@ -5,7 +5,6 @@
 package inventory
 
 import (
-	"bytes"
 	"encoding/json"
 	"slices"
 	"strconv"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/exactjson"
 )
 
 // Native reports whether a command is built into the agent, as opposed to provided by a plugin. The documents of native
@@ -93,9 +93,7 @@ func NotBeforeFirst(r state.Reader, hostID, command, when string) string {
 
 // Decode decodes what Content returns. Numbers are json.Number.
 func Decode(content []byte) (value any) {
-	d := json.NewDecoder(bytes.NewReader(content))
-	d.UseNumber()
-	_ = d.Decode(&value) // it was validated before it was stored
+	_ = exactjson.Decode(content, &value) // it was validated before it was stored
 	return value
 }
 

@@ -1,7 +1,6 @@
 package output
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -9,14 +8,13 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/exactjson"
 )
 
 // Parse decodes a document for Field and Cell, keeping numbers exact. It returns nil for invalid JSON.
 func Parse(doc json.RawMessage) any {
-	dec := json.NewDecoder(bytes.NewReader(doc))
-	dec.UseNumber()
 	var v any
-	if err := dec.Decode(&v); err != nil {
+	if err := exactjson.Decode(doc, &v); err != nil {
 		return nil // prints empty cells; -o json shows the document
 	}
 
