@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"path/filepath"
@@ -586,11 +587,6 @@ func (a *Agent) resourceType(name string) (resource.Type, error) {
 		return c, nil
 	}
 
-	names := make([]string, 0, len(a.types))
-	for n := range a.types {
-		names = append(names, n)
-	}
-
-	slices.Sort(names)
+	names := slices.Sorted(maps.Keys(a.types))
 	return nil, fmt.Errorf("%w %q; it has: %s", errUnknownType, name, strings.Join(names, ", "))
 }

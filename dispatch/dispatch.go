@@ -5,9 +5,11 @@
 package dispatch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -69,18 +71,12 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	set := func(d *time.Duration, v time.Duration) {
-		if *d == 0 {
-			*d = v
-		}
-	}
-
-	set(&c.HubsInterval, time.Second)
-	set(&c.ProbeInterval, 5*time.Second)
-	set(&c.Heartbeat, 10*time.Second)
-	set(&c.OrderTTL, 24*time.Hour)
-	set(&c.MinBackoff, 2*time.Second)
-	set(&c.MaxBackoff, 30*time.Second)
+	c.HubsInterval = cmp.Or(c.HubsInterval, time.Second)
+	c.ProbeInterval = cmp.Or(c.ProbeInterval, 5*time.Second)
+	c.Heartbeat = cmp.Or(c.Heartbeat, 10*time.Second)
+	c.OrderTTL = cmp.Or(c.OrderTTL, 24*time.Hour)
+	c.MinBackoff = cmp.Or(c.MinBackoff, 2*time.Second)
+	c.MaxBackoff = cmp.Or(c.MaxBackoff, 30*time.Second)
 	if c.Limits == (limits.Limits{}) {
 		c.Limits = limits.Default()
 	}
@@ -303,12 +299,7 @@ func (d *Dispatcher) allLinks() []*link {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	ls := make([]*link, 0, len(d.links))
-	for _, l := range d.links {
-		ls = append(ls, l)
-	}
-
-	return ls
+	return slices.Collect(maps.Values(d.links))
 }
 
 // addLink makes a link available for publishing until remove is called.

@@ -3,6 +3,7 @@ package dispatch
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -281,11 +282,7 @@ func (p *presence) takeTransitions() (ts []agents.Transition, done []func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	ts = make([]agents.Transition, 0, len(p.unrecorded))
-	for _, t := range p.unrecorded {
-		ts = append(ts, t)
-	}
-
+	ts = slices.Collect(maps.Values(p.unrecorded))
 	clear(p.unrecorded)
 	done = p.onRecorded
 	p.onRecorded = nil

@@ -51,8 +51,6 @@ type Counts struct {
 // Key returns the name of a resource that is unique across types.
 func Key(resourceType, resource string) string { return resourceType + "/" + resource }
 
-func compare(a, b uint64) int { return cmp.Compare(a, b) }
-
 type order struct {
 	id      string
 	arrival uint64
@@ -188,14 +186,8 @@ func (c *contents) applyState(r record) error {
 		clear(c.alerts)
 	}
 
-	for k, v := range s.Alerts {
-		c.alerts[k] = v
-	}
-
-	for k, v := range s.RestartsDue {
-		c.restartsDue[k] = v
-	}
-
+	maps.Copy(c.alerts, s.Alerts)
+	maps.Copy(c.restartsDue, s.RestartsDue)
 	c.sequence = max(c.sequence, s.Sequence)
 	c.logins = max(c.logins, s.Logins)
 	c.advanceSeen(s.Seen)
@@ -399,7 +391,7 @@ func (c *contents) forgetOld(keep int) {
 		}
 	}
 
-	slices.SortFunc(done, func(a, b *order) int { return compare(b.arrival, a.arrival) })
+	slices.SortFunc(done, func(a, b *order) int { return cmp.Compare(b.arrival, a.arrival) })
 	for i, o := range done {
 		if i >= keep {
 			delete(c.orders, o.id)
@@ -429,12 +421,8 @@ func (c *contents) records() []record {
 		},
 	}}
 
-	orders := make([]*order, 0, len(c.orders))
-	for _, o := range c.orders {
-		orders = append(orders, o)
-	}
-
-	slices.SortFunc(orders, func(a, b *order) int { return compare(a.arrival, b.arrival) })
+	orders := slices.Collect(maps.Values(c.orders))
+	slices.SortFunc(orders, func(a, b *order) int { return cmp.Compare(a.arrival, b.arrival) })
 	for _, o := range orders {
 		// An unfinished order has a body and its steps so far. A finished one has only its result.
 		if o.body != nil {
@@ -462,7 +450,7 @@ func (c *contents) records() []record {
 		}
 	}
 
-	slices.SortFunc(alerts, func(a, b Message) int { return compare(a.Sequence(), b.Sequence()) })
+	slices.SortFunc(alerts, func(a, b Message) int { return cmp.Compare(a.Sequence(), b.Sequence()) })
 	for _, m := range alerts {
 		out = append(out, record{
 			Kind:   kindAlert,

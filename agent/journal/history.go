@@ -2,6 +2,7 @@ package journal
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/rand"
 	"fmt"
 	"slices"
@@ -202,7 +203,7 @@ func (j *Journal) SyncState(above uint64) wire.SyncState {
 		}
 	}
 
-	slices.SortFunc(open, func(a, b *order) int { return compare(a.arrival, b.arrival) })
+	slices.SortFunc(open, func(a, b *order) int { return cmp.Compare(a.arrival, b.arrival) })
 	for _, o := range open {
 		s.Orders = append(s.Orders, o.historyEntry())
 	}

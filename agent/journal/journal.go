@@ -4,12 +4,14 @@
 package journal
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -468,12 +470,8 @@ func (j *Journal) Outstanding() []Message {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
-	out := make([]Message, 0, len(j.contents.outstanding))
-	for _, m := range j.contents.outstanding {
-		out = append(out, m)
-	}
-
-	slices.SortFunc(out, func(a, b Message) int { return compare(a.Sequence(), b.Sequence()) })
+	out := slices.Collect(maps.Values(j.contents.outstanding))
+	slices.SortFunc(out, func(a, b Message) int { return cmp.Compare(a.Sequence(), b.Sequence()) })
 	return out
 }
 

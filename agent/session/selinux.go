@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -170,11 +171,7 @@ func selinuxUser(dir, account string, groups []string) string {
 		}
 	}
 
-	if ofGroup != "" {
-		return ofGroup
-	}
-
-	return fallback
+	return cmp.Or(ofGroup, fallback)
 }
 
 // askSELinux writes a question to a file of the kernel's SELinux interface, and returns the response.

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"reflect"
 	"slices"
@@ -97,7 +98,7 @@ func OpenAPI() ([]byte, error) {
 	}
 
 	b.WriteString(`"paths":{`)
-	for i, path := range sortedKeys(paths) {
+	for i, path := range slices.Sorted(maps.Keys(paths)) {
 		encoded, err := json.Marshal(paths[path])
 		if err != nil {
 			return nil, fmt.Errorf("write the OpenAPI document: %w", err)
@@ -112,16 +113,6 @@ func OpenAPI() ([]byte, error) {
 
 	b.WriteString("\n}}\n")
 	return b.Bytes(), nil
-}
-
-func sortedKeys[V any](m map[string]V) []string {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-
-	slices.Sort(keys)
-	return keys
 }
 
 // OpenPath returns the path of a route in the OpenAPI document: without double and final slashes, and without the dots

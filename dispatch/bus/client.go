@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -90,10 +91,10 @@ func New(cfg Config) (*Conn, error) {
 		c.endpoints = append(c.endpoints, e)
 	}
 
-	setDefault(&c.cfg.Heartbeat, 15*time.Second)
-	setDefault(&c.cfg.Timeout, 20*time.Second)
-	setDefault(&c.cfg.MinBackoff, time.Second)
-	setDefault(&c.cfg.MaxBackoff, 30*time.Second)
+	c.cfg.Heartbeat = cmp.Or(c.cfg.Heartbeat, 15*time.Second)
+	c.cfg.Timeout = cmp.Or(c.cfg.Timeout, 20*time.Second)
+	c.cfg.MinBackoff = cmp.Or(c.cfg.MinBackoff, time.Second)
+	c.cfg.MaxBackoff = cmp.Or(c.cfg.MaxBackoff, 30*time.Second)
 	if c.cfg.NetDial == nil {
 		dial, err := proxyDialer(cfg.Proxy, proxyEnvironment())
 		if err != nil {
@@ -114,12 +115,6 @@ func (c *Conn) Addresses() []string {
 	}
 
 	return all
-}
-
-func setDefault(d *time.Duration, value time.Duration) {
-	if *d == 0 {
-		*d = value
-	}
 }
 
 // parseEndpoint parses an amqp:// or amqps:// URL. The port defaults to 5672 or 5671, and the virtual host to "/".

@@ -1,6 +1,8 @@
 package hub
 
 import (
+	"cmp"
+
 	"github.com/muster-hq/muster/dispatch/bus"
 )
 
@@ -24,11 +26,7 @@ func (ch *channel) lookup(name string) (*queue, *amqpError) {
 
 // queueName returns name, or the last declared queue if name is empty.
 func (ch *channel) queueName(name string) string {
-	if name == "" {
-		return ch.lastQueue
-	}
-
-	return name
+	return cmp.Or(name, ch.lastQueue)
 }
 
 func (ch *channel) queueDeclare(d *decoder) *amqpError {

@@ -6,6 +6,7 @@
 package hub
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -71,21 +72,15 @@ func (c *Config) defaults() {
 		c.TurnAway = func() bool { return false }
 	}
 
-	orDefault(&c.Heartbeat, 15*time.Second)
-	orDefault(&c.HandshakeTimeout, 10*time.Second)
-	orDefault(&c.WriteTimeout, 20*time.Second)
+	c.Heartbeat = cmp.Or(c.Heartbeat, 15*time.Second)
+	c.HandshakeTimeout = cmp.Or(c.HandshakeTimeout, 10*time.Second)
+	c.WriteTimeout = cmp.Or(c.WriteTimeout, 20*time.Second)
 	if c.Limits == (limits.Limits{}) {
 		c.Limits = limits.Default()
 	}
 
-	orDefault(&c.FrameMax, 128<<10)
+	c.FrameMax = cmp.Or(c.FrameMax, 128<<10)
 	c.FrameMax = max(c.FrameMax, frameMinMax)
-}
-
-func orDefault[T int | time.Duration](v *T, value T) {
-	if *v == 0 {
-		*v = value
-	}
 }
 
 // Stats contains the numbers of objects and messages in a hub.
@@ -374,11 +369,7 @@ func (h *Hub) stop(with func(*conn)) {
 // Disconnect closes the user's connections and returns their number.
 func (h *Hub) Disconnect(user string) int {
 	h.mu.Lock()
-	var conns []*conn
-	for c := range h.users[user] {
-		conns = append(conns, c)
-	}
-
+	conns := slices.Collect(maps.Keys(h.users[user]))
 	h.mu.Unlock()
 	for _, c := range conns {
 		c.closeWith(amqpErrorf(codeForced, "disconnected by the orchestrator"))

@@ -2,6 +2,7 @@ package hub
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"reflect"
 	"slices"
@@ -101,12 +102,7 @@ func (e *exchange) route(key string) []*queue {
 		}
 	}
 
-	list := make([]*queue, 0, len(matched))
-	for q := range matched {
-		list = append(list, q)
-	}
-
-	return list
+	return slices.Collect(maps.Keys(matched))
 }
 
 func merge(into, from map[*queue]bool) {

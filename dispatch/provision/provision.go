@@ -6,6 +6,7 @@
 package provision
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -44,16 +45,10 @@ type Config struct {
 const callsPerPlatform = 4
 
 func (c Config) withDefaults() Config {
-	set := func(d *time.Duration, v time.Duration) {
-		if *d == 0 {
-			*d = v
-		}
-	}
-
-	set(&c.CallTimeout, 2*time.Minute)
-	set(&c.Poll, 2*time.Second)
-	set(&c.MinBackoff, 2*time.Second)
-	set(&c.MaxBackoff, time.Minute)
+	c.CallTimeout = cmp.Or(c.CallTimeout, 2*time.Minute)
+	c.Poll = cmp.Or(c.Poll, 2*time.Second)
+	c.MinBackoff = cmp.Or(c.MinBackoff, 2*time.Second)
+	c.MaxBackoff = cmp.Or(c.MaxBackoff, time.Minute)
 	return c
 }
 

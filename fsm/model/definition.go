@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 	"strings"
@@ -95,9 +96,9 @@ func (w *Webhook) Validate() error {
 
 // Normalize sets defaults.
 func (w *Webhook) Normalize() {
-	w.Method = orElse(w.Method, "POST")
-	w.Protocol = orElse(w.Protocol, "HTTPS")
-	w.AuthenticationMethod = orElse(w.AuthenticationMethod, "NO_AUTH")
+	w.Method = cmp.Or(w.Method, "POST")
+	w.Protocol = cmp.Or(w.Protocol, "HTTPS")
+	w.AuthenticationMethod = cmp.Or(w.AuthenticationMethod, "NO_AUTH")
 	w.Headers = list(w.Headers)
 	w.Parameters = list(w.Parameters)
 	w.Properties = list(w.Properties)
@@ -150,7 +151,7 @@ type NotificationChannel struct {
 
 // Normalize fills in defaults. An empty name defaults to the kind of channel.
 func (n *NotificationChannel) Normalize() {
-	n.Name = orElse(n.Name, n.Channel)
+	n.Name = cmp.Or(n.Name, n.Channel)
 	n.NotifiableViews = list(n.NotifiableViews)
 }
 
@@ -273,14 +274,6 @@ func (c *checker) oneOf(field, value string, words ...string) {
 	if !slices.Contains(words, value) {
 		c.fail("%s is %q: use %s", field, value, strings.Join(words, " or "))
 	}
-}
-
-func orElse(value, other string) string {
-	if value == "" {
-		return other
-	}
-
-	return value
 }
 
 // list replaces nil with an empty list, so that it is encoded as [] instead of null.

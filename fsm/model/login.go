@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"strings"
 	"time"
 )
@@ -56,11 +57,7 @@ func (p *LoginPolicyRow) Parent() (table, key string) {
 
 // LoginPolicyKey returns the key of an organization's login policy. An empty ID selects the cluster administrators.
 func LoginPolicyKey(orgID string) string {
-	if orgID == "" {
-		return "cluster"
-	}
-
-	return orgID
+	return cmp.Or(orgID, "cluster")
 }
 
 // PoliciesNaming returns the range of the login policies whose emergency account is a user.

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -27,11 +28,7 @@ type LogRange struct {
 }
 
 func (g *LogRange) before() uint64 {
-	if g.Before == 0 {
-		return math.MaxUint64
-	}
-
-	return g.Before
+	return cmp.Or(g.Before, math.MaxUint64)
 }
 
 // overlaps reports whether the range may select records between the given numbers and times.

@@ -2,6 +2,7 @@ package state
 
 import (
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -175,13 +176,7 @@ func NewTables(defs ...TableDef) (*Tables, error) {
 
 // Names returns the sorted names of the tables.
 func (t *Tables) Names() []string {
-	out := make([]string, 0, len(t.defs))
-	for name := range t.defs {
-		out = append(out, name)
-	}
-
-	slices.Sort(out)
-	return out
+	return slices.Sorted(maps.Keys(t.defs))
 }
 
 // Secret reports whether the values of a table must be hidden. This includes all unknown tables.

@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/muster-hq/muster/core/lookup"
@@ -226,13 +227,7 @@ func hooksOf(r state.Reader) map[string][]*model.WebhookRow {
 }
 
 func logLostEvents(tx *state.Tx, hooks map[string][]*model.WebhookRow) error {
-	orgs := []string{}
-	for org := range hooks {
-		orgs = append(orgs, org)
-	}
-
-	slices.Sort(orgs)
-	for _, org := range orgs {
+	for _, org := range slices.Sorted(maps.Keys(hooks)) {
 		err := Log(tx, model.NotificationLogOf(org), "", "",
 			"webhooks: events were dropped before they could be sent, because there were too many or the cluster was "+
 				"restored: read the objects again")
