@@ -80,13 +80,13 @@ func TestRolloutOfAWrite(t *testing.T) {
 	at := plans + a.header.Get(spec.HeaderRollout)
 	s.play([]exchange{{
 		"GET", at, "", 200,
-		`{"processed":0,"failed":0,"pending":1,"failures":[],"waiting":[{"environment":"Dev","host":"web1","orderNum":0,`,
+		`{"processed":0,"failed":0,"pending":1,"waiting":[{"environment":"Dev","host":"web1",`,
 	}})
 
 	<-s.finish(1, model.TaskError)
 	s.play([]exchange{
-		{"GET", at, "", 200,
-			`{"processed":1,"failed":1,"pending":0,"failures":[{"environment":"Dev","host":"web1","orderNum":0,`},
+		{"GET", at, "", 200, `{"processed":1,"failed":1,"pending":0,`},
+		{"GET", at + "/hosts/?state=failed", "", 200, `"environment":"Dev","host":"web1"`},
 		{"GET", plans + "x", "", 404, "X-Muster-Rollout"}, {"GET", plans + "c", "", 404, ""},
 		{"GET", plans + "i-1", "", 404, ""},
 		{"GET", plans + strings.Repeat("c1.", 256) + "c1", "", 404, ""},
@@ -181,7 +181,7 @@ func TestPlanOfManyChanges(t *testing.T) {
 
 	s.play([]exchange{
 		{"GET", inAcme + "/rollouts/" + plan, "", 200,
-			fmt.Sprintf(`{"processed":%d,"failed":0,"pending":0,"failures":[],`, n)},
+			fmt.Sprintf(`{"processed":%d,"failed":0,"pending":0,`, n)},
 		{"POST", "/organizations/", `{"name": "rival"}`, 201, ""},
 		{"GET", "/organizations/rival/rollouts/" + plan, "", 404, "X-Muster-Rollout"},
 	})

@@ -98,12 +98,10 @@ type UpcomingChange struct {
 
 // RolloutProgress is the progress of a rollout on the hosts that the caller may read.
 type RolloutProgress struct {
-	Processed int              `json:"processed"`         // hosts that are done
-	Failed    int              `json:"failed"`            // processed hosts that failed
-	Pending   int              `json:"pending"`           // a deferred plan counts as one
-	Failures  []RolloutFailure `json:"failures"`          // the changes that failed
-	Waiting   []RolloutWait    `json:"waiting,omitempty"` // the first of the pending hosts
-	Errors    []RolloutError   `json:"errors,omitempty"`  // the most frequent first
+	Processed int           `json:"processed"`         // hosts that are done
+	Failed    int           `json:"failed"`            // processed hosts that failed
+	Pending   int           `json:"pending"`           // a deferred plan counts as one
+	Waiting   []RolloutWait `json:"waiting,omitempty"` // the first of the pending hosts
 	// Blocked is true if the rollout cannot advance for now: it is paused, or the hosts that it waits for are offline,
 	// paused or outside their maintenance window.
 	Blocked bool `json:"blocked,omitempty"`
@@ -122,17 +120,14 @@ type RolloutProgress struct {
 type RolloutWait struct {
 	Environment string `json:"environment"`
 	Host        string `json:"host"`
-	OrderNum    int    `json:"orderNum"`
 	Waiting     string `json:"waiting"`        // why the change is not done yet
 	Step        string `json:"step,omitempty"` // the task that is running
 }
 
-// RolloutFailure is a failed change with its first failed task.
+// RolloutFailure is a host that lacks what a rollout was meant to deliver, with the reason.
 type RolloutFailure struct {
 	Environment string `json:"environment"`
 	Host        string `json:"host"`
-	OrderNum    int    `json:"orderNum"`
-	Description string `json:"description"`
 	Error       string `json:"error"`
 }
 

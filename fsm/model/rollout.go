@@ -415,9 +415,3 @@ const (
 	RebootPending RebootOutcome = "pending"
 	RebootFailed  RebootOutcome = "failed"
 )
-
-// RolloutError is an error that some hosts of a rollout share.
-type RolloutError struct {
-	Error string `json:"error"`
-	Hosts int    `json:"hosts"` // number of hosts with this error
-}

@@ -90,7 +90,7 @@ func isAway(r state.Reader, row *model.RolloutHostRow) bool {
 // because another application declares one of the resources differently, or because a vulnerability remains.
 func (v Viewer) conflicts(s status) (found []model.RolloutFailure) {
 	for _, row := range s.in(model.RolloutSucceeded) {
-		orderNum, reason := v.conflictOf(s, row)
+		reason := v.conflictOf(s, row)
 		if reason == "" {
 			continue
 		}
@@ -99,8 +99,6 @@ func (v Viewer) conflicts(s status) (found []model.RolloutFailure) {
 		found = append(found, model.RolloutFailure{
 			Environment: lookup.EnvironmentName(v.State, envID),
 			Host:        name,
-			OrderNum:    orderNum,
-			Description: v.title(s),
 			Error:       reason,
 		})
 
@@ -112,17 +110,17 @@ func (v Viewer) conflicts(s status) (found []model.RolloutFailure) {
 	return found
 }
 
-// conflictOf returns why a host that has succeeded lacks what the rollout was for, or "", and the number of the change.
-func (v Viewer) conflictOf(s status, row *model.RolloutHostRow) (orderNum int, reason string) {
+// conflictOf returns why a host that has succeeded lacks what the rollout was for, or "".
+func (v Viewer) conflictOf(s status, row *model.RolloutHostRow) string {
 	mayFix := s.mayPatch() && (s.Action == nil || s.Action.CVE != "")
 	_, notApplied := state.Get[model.NotAppliedRow](v.State, row.HostID)
 	if !mayFix && !notApplied {
-		return 0, ""
+		return ""
 	}
 
 	for _, c := range agents.ChangesOf(v.State, row) {
 		if notApplied && len(c.Warnings) > 0 {
-			return c.OrderNum, c.Warnings[0]
+			return c.Warnings[0]
 		}
 
 		if !mayFix {
@@ -130,11 +128,11 @@ func (v Viewer) conflictOf(s status, row *model.RolloutHostRow) (orderNum int, r
 		}
 
 		if reason := agents.UnfixedReason(lookup.WithTasks(v.State, c).Tasks); reason != "" {
-			return c.OrderNum, reason
+			return reason
 		}
 	}
 
-	return 0, ""
+	return ""
 }
 
 // maxCheckHistory is how many rollouts FailedChecks searches.
@@ -234,7 +232,6 @@ func (v Viewer) missed(s status) (found []model.RolloutFailure) {
 		found = append(found, model.RolloutFailure{
 			Environment: lookup.EnvironmentName(v.State, envID),
 			Host:        name,
-			OrderNum:    -1,
 			Error:       row.Reason,
 		})
 	}

@@ -649,13 +649,12 @@ const (
 	maxWaits    = 10
 )
 
-// Progress returns the document of a rollout with a summary for someone who is waiting for it: the first failed hosts,
-// the distinct errors with the most common first, and a few hosts that the rollout is waiting for. Apart from
-// Hidden, it covers only the hosts that the caller may read.
+// Progress returns the document of a rollout with a summary for someone who is waiting for it, including a few hosts
+// that the rollout is waiting for. Apart from Hidden, it covers only the hosts that the caller may read.
 func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 	all := v.load(ro)
 	visible, _ := v.visible(all)
-	out := model.RolloutProgress{Rollout: v.describe(all, visible), Failures: []model.RolloutFailure{}}
+	out := model.RolloutProgress{Rollout: v.describe(all, visible)}
 	out.Failed = out.Counts.Failed
 	out.Pending = out.Counts.Pending + out.Counts.Running
 	out.Processed = out.Hosts - out.Pending
@@ -665,29 +664,6 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 	if awaitsRelease || (visible.planning && visible.Action == nil && visible.Unlisted == 0) {
 		out.Pending++
 	}
-
-	hostsByError := map[string]int{}
-	for _, host := range v.hosts(visible, visible.in(model.RolloutFailed)) {
-		hostsByError[host.Error]++
-		if len(out.Failures) < maxFailures {
-			out.Failures = append(out.Failures, model.RolloutFailure{
-				Environment: host.Environment,
-				Host:        host.Host,
-				OrderNum:    firstChange(host),
-				Description: cmp.Or(host.Step, out.Description),
-				Error:       host.Error,
-			})
-		}
-	}
-
-	for text, n := range hostsByError {
-		out.Errors = append(out.Errors, model.RolloutError{Error: text, Hosts: n})
-	}
-
-	slices.SortFunc(out.Errors, func(a, b model.RolloutError) int {
-		return cmp.Or(b.Hosts-a.Hosts, cmp.Compare(a.Error, b.Error))
-	})
-	out.Errors = out.Errors[:min(len(out.Errors), maxFailures)]
 
 	waiting := visible.holdingUp(v.State)
 	out.Blocked = v.isBlocked(visible, waiting)
@@ -705,20 +681,10 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 		out.Waiting = append(out.Waiting, model.RolloutWait{
 			Environment: host.Environment,
 			Host:        host.Host,
-			OrderNum:    firstChange(host),
 			Waiting:     cmp.Or(host.Reason, "its driver is at work"),
 			Step:        host.Step,
 		})
 	}
 
 	return out
-}
-
-// firstChange returns the number of a host's first change, or -1.
-func firstChange(h model.RolloutHost) int {
-	if len(h.Changes) == 0 {
-		return -1
-	}
-
-	return h.Changes[0]
 }

@@ -181,7 +181,7 @@ func (v Viewer) stageRollouts(run *model.PipelineRunRow) (rollouts []*model.Roll
 // PipelineProgress is like Progress for a run of a pipeline. Its failures and waiting hosts belong to the current
 // stage.
 func (v Viewer) PipelineProgress(run *model.PipelineRunRow) model.RolloutProgress {
-	out := model.RolloutProgress{Failures: []model.RolloutFailure{}}
+	var out model.RolloutProgress
 	if ro, err := v.Get(currentRollout(run)); err == nil {
 		out = v.Progress(ro)
 	}
