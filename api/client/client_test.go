@@ -7,14 +7,11 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
-	"strconv"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -162,84 +159,6 @@ func TestWrongUseIsRefusedBeforeSending(t *testing.T) {
 
 	if _, err := client.New(client.Config{URL: "http://x/api", User: "a:b"}); model.CodeOf(err) != model.Invalid {
 		t.Errorf("a colon in the user: %v", err)
-	}
-}
-
-// Waiting continues after errors, and only returns changes after the given number.
-func TestWaitChanges(t *testing.T) {
-	var n atomic.Int32
-	responses := []string{
-		`{"count":1,"items":[{"orderNum":1,"tasks":[{"status":"ERROR"}]},{"orderNum":2,"tasks":[{"status":"PENDING"}]}]}`,
-		"unavailable",
-		`{"count":1,"items":[{"orderNum":1,"tasks":[{"status":"ERROR"}]},{"orderNum":2,"tasks":[{"status":"OK"},{"orderNum":1,"status":"ERROR","error":"x"}]}]}`,
-	}
-
-	c := serve(t, func(w http.ResponseWriter, _ *http.Request) {
-		a := responses[min(int(n.Add(1)), len(responses))-1]
-		if a == "unavailable" {
-			w.WriteHeader(503)
-		}
-
-		_, _ = w.Write([]byte(a))
-	})
-
-	reports := 0
-	host := map[string]string{"org": "o", "env": "e", "host": "h"}
-	got, err := c.WaitChanges(t.Context(), host, 1, time.Millisecond, func([]model.ChangeView) { reports++ })
-	if err != nil || len(got) != 1 || got[0].OrderNum != 2 || !got[0].Failed() || got[0].Pending() || reports != 2 {
-		t.Errorf("%+v, %d reports, %v", got, reports, err)
-	}
-
-	responses = responses[:1]
-	ctx, cancel := context.WithCancelCause(t.Context())
-	defer cancel(nil)
-	report := func([]model.ChangeView) { cancel(errors.New("enough")) }
-	if got, err := c.WaitChanges(ctx, host, 1, time.Millisecond, report); err == nil ||
-		err.Error() != "enough" || len(got) != 1 {
-		t.Errorf("a wait that runs out: %+v, %v", got, err)
-	}
-}
-
-// TestWaitChangesBlocks checks that the client first reads the changes, then waits for newer ones, and starts again in
-// a new epoch.
-func TestWaitChangesBlocks(t *testing.T) {
-	const pending = `{"count":1,"items":[{"orderNum":2,"tasks":[{"status":"PENDING"}]}]}`
-	responses := []struct{ index, wait, epoch, body string }{
-		{"", "", "7", pending},
-		{"7-1", "30s", "7", pending},
-		{"7-2", "30s", "", `{"error":["another epoch"],"code":"gone"}`},
-		{"", "", "8", pending},
-		{"8-4", "30s", "8", strings.Replace(pending, "PENDING", "OK", 1)},
-	}
-
-	n := 0
-	c := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if n >= len(responses) {
-			t.Errorf("asked again: %s", r.URL)
-			return
-		}
-
-		a := responses[n]
-		q := r.URL.Query()
-		n++
-		if q.Get("index") != a.index || q.Get("wait") != a.wait {
-			t.Errorf("question %d asks for index %q and wait %q", n, q.Get("index"), q.Get("wait"))
-		}
-
-		if a.epoch == "" {
-			w.WriteHeader(http.StatusGone)
-		} else {
-			w.Header().Set(spec.HeaderEpoch, a.epoch)
-			w.Header().Set(spec.HeaderIndex, strconv.Itoa(n))
-		}
-
-		_, _ = w.Write([]byte(a.body))
-	})
-
-	got, err := c.WaitChanges(t.Context(),
-		map[string]string{"org": "o", "env": "e", "host": "h"}, 1, time.Millisecond, nil)
-	if err != nil || len(got) != 1 || n != len(responses) {
-		t.Errorf("%+v after %d questions, %v", got, n, err)
 	}
 }
 

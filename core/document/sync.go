@@ -183,7 +183,7 @@ func unappliedResources(
 
 	for _, f := range plan.Failures(r, machine) {
 		if f.Action != nil {
-			add(*f.Action, fmt.Sprintf("muster rollout retry --change %d %s", f.Num, host.Flags()))
+			add(*f.Action, "muster rollout retry "+host.Flags())
 		}
 	}
 

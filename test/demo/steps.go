@@ -191,7 +191,7 @@ func (d *demo) waitForChanges(ctx context.Context, node int, a *site.Agent, afte
 		}
 	}()
 
-	changes, err := c.WaitChanges(ctx, d.site.Params("host", a.Host), after, 50*time.Millisecond, nil)
+	changes, err := d.site.WaitChanges(ctx, c, a.Host, after, d.waitTimeout)
 	if err != nil {
 		if cause := context.Cause(ctx); cause != nil && !errors.Is(err, cause) {
 			err = fmt.Errorf("%w: %w", cause, err)

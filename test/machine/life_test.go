@@ -86,7 +86,7 @@ func TestAgentIsUpgradedOverTheBus(t *testing.T) {
 
 	r.expect("journalctl --sync; journalctl -u muster-agent | grep -c 'trying a new binary'; "+
 		"systemctl show -P NRestarts muster-agent", "1\n0")
-	r.contains(r.muster("rollout", "show", "--change", "1", "--host", host, "-o", "json"),
+	r.contains(r.muster("api", "GET", r.changePath(1), "-o", "json"),
 		"Upgrade the agent to version 2.0", `"changed": true`)
 	r.sh("rm /etc/f")
 	r.waitDrift(1)
@@ -122,14 +122,14 @@ func TestOldAgentContinuesWhenNewOneFails(t *testing.T) {
 	// No time to clean up.
 	r.sh("kill -KILL $(systemctl show -P MainPID muster-agent); systemctl kill -s KILL muster-agent || true")
 	r.guest.Reboot(t)
-	r.waitMuster([]string{"rollout", "show", "--change", "6", "--host", host, "-o", "json"}, "restarted during its trial")
+	r.waitMuster([]string{"api", "GET", changesPath + "6", "-o", "json"}, "restarted during its trial")
 	r.expectBinary(old)
 
 	r.sh("systemctl stop muster-agent")
 	r.muster("agent", "upgrade", host, "--detach")
 	offer(old)
 	r.sh("rm -r /var/lib/muster-agent/contents; systemctl start muster-agent")
-	r.waitMuster([]string{"rollout", "show", "--change", "7", "--host", host, "-o", "json"}, "does not have this binary")
+	r.waitMuster([]string{"api", "GET", changesPath + "7", "-o", "json"}, "does not have this binary")
 	r.muster("agent", "upgrade", host)
 	r.contains(r.muster("host", "show", host, "-o", "wide"), "READY")
 }
@@ -144,7 +144,7 @@ func TestReinstalledMachineKeepsItsHost(t *testing.T) {
 	r.contains(r.sh("muster-agent doctor; muster-agent status"), "has its queue", "The agent is running")
 	r.muster("setting", "set", "word", "kept", "--host", host, "--detach")
 	r.install(`{"name":"a","parameters":[{"key":"word","name":"word","value":"default"}],"files":[{"name":"f","path":"/etc/f"}]}`, "f", "${word}")
-	history := r.muster("rollout", "show", "--change", "0", "--host", host, "-o", "json")
+	history := r.muster("api", "GET", r.changePath(0), "-o", "json")
 	r.guest.Close()
 	r.muster("host", "reapply", host, "a", "f", "--detach")
 
@@ -159,8 +159,8 @@ func TestReinstalledMachineKeepsItsHost(t *testing.T) {
 	r.write(agentToken, token)
 	r.startService(host)
 	r.expect("cat /etc/f", "kept")
-	r.contains(r.muster("rollout", "show", "--change", "0", "--host", host, "-o", "json"), history)
-	r.contains(r.muster("rollout", "show", "--change", "1", "--host", host, "-o", "json"), "the machine was reinstalled")
+	r.contains(r.muster("api", "GET", r.changePath(0), "-o", "json"), history)
+	r.contains(r.muster("api", "GET", r.changePath(1), "-o", "json"), "the machine was reinstalled")
 	r.contains(r.sh("! timeout 120 muster-agent run --state /root/other"), "used up")
 }
 
@@ -182,7 +182,7 @@ func TestCopiedMachineCannotActAsTheOriginal(t *testing.T) {
 	r.sh("mount --bind /root/id /etc/machine-id; systemctl start muster-agent")
 	r.waitMuster([]string{"host", "show", host, "-o", "json"}, "ERROR", "two machines")
 	r.muster("app", "install", r.create(`{"name":"a","files":[{"name":"f","path":"/etc/f"}]}`), host, "--detach")
-	r.contains(r.muster("rollout", "show", "--change", "0", "--host", host, "-o", "json"), "PENDING", "two machines")
+	r.contains(r.muster("api", "GET", r.changePath(0), "-o", "json"), "PENDING", "two machines")
 
 	r.sh("systemctl stop muster-agent; umount /etc/machine-id")
 	r.write(agentToken, r.manyUseToken())

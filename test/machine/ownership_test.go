@@ -119,7 +119,7 @@ func restoresOldPath(r *rig) {
 	for _, path := range []string{"/srv/m/sub/second", "/srv/m/sub/second/third"} {
 		r.muster("api", "PUT", "organizations/{org}/applications/renamed/files/f", "-f",
 			r.local("edit.json", `{"path":"`+path+`"}`))
-		r.muster("rollout", "show", "--host", host, "--follow")
+		r.muster("rollout", "show", "--follow")
 		r.expect("cat /srv/m/first "+path, "originalours")
 	}
 

@@ -279,6 +279,11 @@ func (r *rig) waitMuster(args []string, parts ...string) (out string) {
 	return out
 }
 
+// changePath returns the path of one of the host's changes, for muster api.
+func (r *rig) changePath(number int) string {
+	return fmt.Sprintf("organizations/{org}/environments/%s/hosts/%s/changes/%d", r.site.Env, host, number)
+}
+
 // waitSh repeats a script in the guest until it succeeds.
 func (r *rig) waitSh(script string) {
 	r.t.Helper()

@@ -30,7 +30,7 @@ func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
 	r.contains(out, "the canary failed", "1 failed, 1 waiting", "shop")
 	canary.sh("! systemctl is-active shop")
 	r.expect(observe, untouched)
-	r.contains(r.muster("rollout", "show", "--change", "1", "--host", host, "-o", "jsonpath={.tasks[0].ended}"), "+0000")
+	r.contains(r.muster("rollout", "show", "--host", host, "-o", "jsonpath={.tasks[0].ended}"), "+0000")
 
 	r.muster("revert", regexp.MustCompile(`Rollout (\w+) to`).FindStringSubmatch(out)[1], "--yes")
 	canary.expect("systemctl is-active shop", "active")

@@ -73,7 +73,7 @@ func TestApplicationsShareResourcesUnderDifferentNames(t *testing.T) {
 	r.muster("app", "install", "real", host)
 	r.muster("api", "PUT", "organizations/{org}/applications/real/files/o", "-f",
 		r.local("edit.json", `{"path":"/lib/t-old"}`))
-	r.muster("rollout", "show", "--host", host, "--follow")
+	r.muster("rollout", "show", "--follow")
 	r.expect("cat /lib/t-old", "real")
 	r.muster("app", "uninstall", "real", host)
 	r.expect("cat /lib/t-old", "original")

@@ -4,21 +4,18 @@ package machine
 
 import (
 	"archive/tar"
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"testing/fstest"
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/testenv"
 )
 
@@ -125,11 +122,8 @@ func (h *largeHost) change(app string, kills int, command ...string) {
 		h.kill()
 	}
 
-	ctx, cancel := context.WithTimeout(h.t.Context(), limit)
-	defer cancel()
-
-	changes, err := h.api.WaitChanges(ctx, h.site.Params("host", host), h.seen, time.Second, func([]model.ChangeView) {})
-	if len(changes) == 0 || ctx.Err() != nil {
+	changes, err := h.site.WaitChanges(h.t.Context(), h.api, host, h.seen, limit)
+	if len(changes) == 0 || err != nil {
 		h.t.Fatalf("%v: %d changes, %v", command, len(changes), err)
 	}
 
@@ -147,9 +141,9 @@ func (h *largeHost) change(app string, kills int, command ...string) {
 
 		h.waitSh("! pgrep -f '/" + app + "/[s]cript'")
 		if strings.Contains(h.sh("cat /srv/runs || true"), app) {
-			h.muster("rollout", "dismiss", "--change", strconv.Itoa(c.OrderNum), "--host", host)
+			h.muster("rollout", "dismiss", "--host", host)
 		} else {
-			h.change(app, 0, "rollout", "retry", "--change", strconv.Itoa(c.OrderNum), "--host", host, "--detach")
+			h.change(app, 0, "rollout", "retry", "--host", host, "--detach")
 		}
 	}
 }

@@ -54,7 +54,7 @@ func TestHostIsInSyncOnlyIfItIs(t *testing.T) {
 	r.muster("host", "reapply", host, "web", "site", "--detach") // keeps the next change from being sent
 	r.muster("app", "uninstall", "web", host, "--detach")
 	r.contains(r.muster(show...), "PENDING")
-	r.muster("rollout", "dismiss", "--change", "5", "--host", host)
+	r.muster("api", "DELETE", r.changePath(5))
 	r.sh("systemctl start muster-agent")
 	r.waitMuster(show, "READY", "NOT_APPLIED")
 	r.muster(strings.Fields(command)...)

@@ -13,12 +13,14 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -460,4 +462,16 @@ func (s *Site) Stop() error {
 	}
 
 	return errors.Join(errs...)
+}
+
+// WaitChanges waits up to limit until a host has processed its changes with numbers above after, and returns them.
+func (s *Site) WaitChanges(
+	ctx context.Context, c *client.Client, host string, after int, limit time.Duration,
+) ([]model.ChangeView, error) {
+	var list spec.ChangeList
+	err := poll.Wait(ctx, "the changes of "+host, limit, func(ctx context.Context) (_ bool, err error) {
+		list, err = c.ListChanges(ctx, s.Org, s.Env, host, client.WithShowProcessed(true), client.WithFrom(after+1))
+		return len(list.ToCome) == 0 && !slices.ContainsFunc(list.Items, model.ChangeView.Pending), err
+	})
+	return list.Items, err
 }

@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -69,8 +68,7 @@ func FailedTask(change *model.Change) *model.Task {
 // DecisionReason says why only a user may retry a failed change, which must have its tasks, or returns "".
 func DecisionReason(r state.Reader, change *model.Change) string {
 	host, _ := state.Get[model.HostRow](r, change.HostID) // its changes are deleted with it
-	retry := fmt.Sprintf("muster rollout retry --host %s --change %d",
-		model.ShellWord(lookup.HostPath(r, host)), change.OrderNum)
+	retry := "muster rollout retry --host " + model.ShellWord(lookup.HostPath(r, host))
 	ro, hasRollout := state.Get[model.RolloutRow](r, change.Rollout)
 	switch failed := FailedTask(change); {
 	case slices.ContainsFunc(change.Tasks, isUncertain):

@@ -45,7 +45,7 @@ function Detail({ org, env, host, path, act, change }) {
   const changePath = `${path}/changes/${change.orderNum}`;
   const button = (action, verb, text) => {
     const request = { method: "PUT", path: `${changePath}/_${action}` };
-    const line = command("rollout", action, { change: change.orderNum, host, org, env });
+    const line = command("rollout", action, change.rollout, { host, org, env });
     const confirm = () => confirmWrite({ title: `${verb} on ${host}`, verb, text, request, command: line });
     return act && html`<div class="form-footer"><button class="btn" onClick=${confirm}>${verb}</button></div>`;
   };

@@ -294,10 +294,10 @@ func hostLines(lines map[string]string, file string) {
 		"host.distribution.delete":           "host edit h --distribution=",
 		"host.distribution.files.show":       "machine render h f",
 		"host.changes.list":                  "rollout list --host h",
-		"host.changes.show":                  "rollout show --change 1 --host h",
-		"host.changes.delete":                "rollout dismiss --change 1 --host h",
-		"host.changes.retry":                 "rollout retry --change 1 --host h",
-		"host.changes.cancel":                "rollout cancel --change 1 --host h",
+		"host.changes.show":                  "rollout show --host h",
+		"host.changes.delete":                "rollout dismiss --host h",
+		"host.changes.retry":                 "rollout retry --host h",
+		"host.changes.cancel":                "rollout cancel --host h",
 		"host.compliance.list":               "drift list h -o json",
 		"host.compliance.show":               "drift show h applications/a/users/f -o json",
 		"host.enforcement.show":              "drift mode --host h",
@@ -434,6 +434,11 @@ func (r *recorder) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	r.mu.Lock()
 	r.asked[route.Name+"@"+route.Level] = true
 	r.mu.Unlock()
+	if route.Name == "host.changes.list" { // commands look here for the change to retry or cancel
+		_, _ = io.WriteString(w, `{"count":1,"items":[{"tasks":[{"status":"ERROR"},{"status":"PENDING"}]}]}`)
+		return
+	}
+
 	_, _ = io.WriteString(w, `{"count":0,"items":[],"id":"x","name":"x","token":"t","state":"READY"}`)
 }
 

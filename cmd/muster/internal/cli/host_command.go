@@ -296,7 +296,10 @@ func noteHostProblems(s *session, host *model.Host, hostParams map[string]string
 		}
 
 		s.noteFailures(change)
-		s.note("  to repeat what failed: muster rollout retry --change %d %s", num, host.Flags())
+	}
+
+	if len(host.Failed) > 0 {
+		s.note("  to repeat what failed first: muster rollout retry %s", host.Flags())
 	}
 
 	if host.Sync == model.SyncNotApplied && len(host.Failed) == 0 {

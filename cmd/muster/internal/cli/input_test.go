@@ -59,7 +59,7 @@ func TestNoHandlersCountsForSettingsOfRoles(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	sh.ok("app install web web1 --env Dev --detach")
-	sh.ok("rollout cancel --change 0 --host Dev/web1") // or the settings would become part of this unsent change
+	sh.ok("rollout cancel --host Dev/web1") // or the settings would become part of this unsent change
 	sh.ok("role create G -l name:web1 --detach")
 	changes := func() int { return len(strings.Fields(sh.ok("rollout list --host Dev/web1 -o name --state open"))) }
 	before := changes()

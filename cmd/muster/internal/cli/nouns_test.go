@@ -183,21 +183,19 @@ func TestWaitAndExitCodes(t *testing.T) {
 	}
 
 	stop()
-	last := strings.Fields(sh.ok("rollout list --host web1 -o name"))
-	num := last[len(last)-1]
-	if got := sh.ok("rollout show --change " + num + " --host web1"); !strings.Contains(got, "ERROR") ||
+	if got := sh.ok("rollout show --host web1"); !strings.Contains(got, "ERROR") ||
 		!strings.Contains(got, "no such user") {
 		t.Errorf("the failed change: %s", got)
 	}
 
-	_, _, code = sh.run("rollout show --change 1 --host web1 --follow")
+	_, _, code = sh.run("rollout show --host web1 --follow")
 	if code != exitTasksFailed {
 		t.Errorf("waiting for what failed already: exit %d", code)
 	}
 
-	sh.ok("rollout show --host web1 --follow") // nothing is pending, and earlier failures are not this wait's
 	stop = sh.agent("")
-	sh.ok("rollout retry --change " + num + " --host web1")
+	sh.ok("rollout retry --host web1")
+	sh.ok("rollout show --host web1 --follow") // a repaired failure no longer counts
 	sh.ok("host reapply web1")
 	stop()
 	if got := sh.ok("rollout list --host web1"); !strings.Contains(got, "ERROR") || !strings.Contains(got, "OK") {

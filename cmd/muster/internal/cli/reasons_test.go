@@ -59,7 +59,7 @@ func TestFailedHostShowsErrorAndNextCommand(t *testing.T) {
 		"web 1": {
 			"change 7 failed (Install nginx)",
 			"change 7, task 1, Install package nginx: no such package",
-			"muster rollout retry --change 7 --host 'web 1' --env e --org o",
+			"muster rollout retry --host 'web 1' --env e --org o",
 		},
 		"drift": {"a resource has drifted", "muster drift list drift --env e --org o"},
 	} {
@@ -92,12 +92,12 @@ func TestInterruptedWaitSaysWhatItWaitedFor(t *testing.T) {
 	asked := 0
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		asked++
-		if asked > 3 { // the first finds the host, the second its pending change, the third is the first response of the wait
+		if asked > 2 { // the first finds the host, and the second is the first response of the wait
 			interrupt()
 		}
 
-		_, _ = io.WriteString(w, `{"count": 1, "items": [{"orderNum": 7, "waiting": "`+offline+
-			`", "tasks": [{"orderNum": 0, "status": "PENDING"}]}]}`)
+		_, _ = io.WriteString(w, `{"uuid": "1", "organization": "o", "state": "running", `+
+			`"reasons": [{"state": "running", "message": "`+offline+`"}]}`)
 	}))
 	defer server.Close()
 
@@ -107,7 +107,7 @@ func TestInterruptedWaitSaysWhatItWaitedFor(t *testing.T) {
 	var errs bytes.Buffer
 	root.SetErr(&errs)
 	root.SetArgs([]string{"rollout", "show", "--host", "e/web1", "--follow"})
-	if err := root.ExecuteContext(ctx); err == nil || !strings.Contains(errs.String(), "change 7 waits: "+offline) {
+	if err := root.ExecuteContext(ctx); err == nil || !strings.Contains(errs.String(), offline) {
 		t.Errorf("%v: %s", err, &errs)
 	}
 }

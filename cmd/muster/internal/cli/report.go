@@ -256,7 +256,7 @@ func (r *report) finish(result error) {
 		r.note("%s", r.summary(result))
 		r.noteNextSteps()
 	case result != nil, r.s.rollout.HasChanges(), len(r.s.paused)+len(r.outcome.Notes) > 0, r.s.awaitsMachines():
-	case r.s.verb != "create" && r.s.verb != "delete" && r.s.verb != "forget":
+	case !slices.Contains([]string{"create", "delete", "forget", "show"}, r.s.verb):
 		r.note("No host needed a change.")
 	}
 

@@ -1,10 +1,8 @@
 package cli
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,17 +17,12 @@ import (
 )
 
 // A change is the part of a rollout that concerns one host: a numbered list of tasks for its agent. With --host, the
-// subcommands of "muster rollout" act on a change. Their argument still names a rollout, and only --change takes the
-// number of a change.
+// subcommands of "muster rollout" act on a change. Their argument still names a rollout.
 
 func changeHostFlag(f *pflag.FlagSet, help string) {
 	f.String("host", "", help)
 	pathFlag(f, "host")
 	pathFlag(f, "env")
-}
-
-func changeNumberFlag(f *pflag.FlagSet) {
-	f.String("change", "", "with --host, use the change with this `NUMBER` from muster rollout list --host, instead of ID")
 }
 
 func listChangesVariant() command {
@@ -49,12 +42,11 @@ func showChangeVariant() command {
 		when:  "host",
 		waits: waitsOnRequest,
 		flags: func(f *pflag.FlagSet) {
-			changeHostFlag(f, "show the tasks on this `HOST` instead")
-			changeNumberFlag(f)
+			changeHostFlag(f, "show the tasks on this `HOST` instead; with --follow, wait until it has all its changes")
 		},
 		run: func(s *session) error {
 			if s.isWaiting {
-				return waitForChanges(s)
+				return waitForHost(s)
 			}
 
 			return callForChange(s, command{route: "host.changes.show", send: showChange}, "", nil)
@@ -70,7 +62,6 @@ func retryChangeVariant() command {
 		run:   retryChange,
 		flags: func(f *pflag.FlagSet) {
 			changeHostFlag(f, "retry only the failed tasks on this `HOST`")
-			changeNumberFlag(f)
 			f.Bool("skip-interrupted", false, "with --host, treat the interrupted task as done instead of running it again")
 		},
 	}
@@ -82,7 +73,6 @@ func cancelChangeVariant() command {
 		route: "host.changes.cancel",
 		flags: func(f *pflag.FlagSet) {
 			changeHostFlag(f, "cancel only the change on this `HOST` before its next task, or its automatic retry")
-			changeNumberFlag(f)
 		},
 		run: func(s *session) error {
 			cancel := command{route: "host.changes.cancel", columns: append(changeColumns(), output.Columns("DONE", "done")...)}
@@ -96,9 +86,8 @@ func dismissCommand() command {
 		use:   "dismiss [ID]",
 		short: "Dismiss a host's failed change, so that the host no longer counts as failed",
 		long: `Delete a failed change from a host, so that the host no longer counts as failed. Without a rollout's
-ID or --change, it deletes the host's newest failed change.`,
-		example: "  muster rollout dismiss --host web1\n  muster rollout dismiss --host web1 --change 7",
-		flags:   changeNumberFlag,
+ID, it deletes the host's newest failed change.`,
+		example: "  muster rollout dismiss --host web1\n  muster rollout dismiss k7qd2mxa --host web1",
 		route:   "host.changes.delete",
 		run: func(s *session) error {
 			return callForChange(s, command{route: "host.changes.delete"}, "failed ", model.ChangeView.Failed)
@@ -116,35 +105,25 @@ func isNumber(argument string) bool {
 	return err == nil
 }
 
-// changeNumber returns the number in --change. Otherwise it picks the newest change of --host that belongs to the
-// rollout in the argument, if there is one, and that isCandidate accepts, which may be nil. adjective describes such
-// changes in the error.
-func changeNumber(s *session, adjective string, isCandidate func(model.ChangeView) bool) (string, error) {
-	name := strings.Join(s.args, "")
-	switch number := s.text("change"); {
-	case number == "":
-	case name != "":
-		return "", usagef("specify a rollout or --change, not both: see %s --help", s.cmd.CommandPath())
-	case !isNumber(number):
-		return "", usagef("--change %q is not a number: use one from muster rollout list --host HOST", number)
-	default:
-		return number, nil
-	}
-
+// callForChange calls the route of c for the newest change of --host that belongs to the rollout in the argument, if
+// there is one, and that isCandidate accepts, which may be nil. adjective describes such changes in the error.
+func callForChange(s *session, c command, adjective string, isCandidate func(model.ChangeView) bool) error {
 	op := client.Op{Name: "host.changes.list"}
 	if err := s.fill(&op, nil); err != nil {
-		return "", err
+		return err
 	}
 
 	op.Query.Set("show_processed", "true")
 	changes, err := client.List[model.ChangeView](s.ctx, s.cl.Direct(), op)
 	if err != nil {
-		return "", err
+		return err
 	}
 
+	name := strings.Join(s.args, "")
 	for _, change := range slices.Backward(changes) {
 		if (name == "" || change.Rollout == name) && (isCandidate == nil || isCandidate(change)) {
-			return strconv.Itoa(change.OrderNum), nil
+			s.args = []string{strconv.Itoa(change.OrderNum)}
+			return c.call(s)
 		}
 	}
 
@@ -152,26 +131,18 @@ func changeNumber(s *session, adjective string, isCandidate func(model.ChangeVie
 		name = " in rollout " + name
 	}
 
-	return "", model.Errorf(model.NotFound,
-		"host %s has no %schange%s: see muster rollout list --host %[1]s, and pass a number from there with --change",
+	return model.Errorf(model.NotFound, "host %s has no %schange%s: see muster rollout list --host %[1]s",
 		op.Params["host"], adjective, name)
-}
-
-// callForChange calls the route of c for the change that changeNumber finds.
-func callForChange(s *session, c command, adjective string, isCandidate func(model.ChangeView) bool) error {
-	number, err := changeNumber(s, adjective, isCandidate)
-	if err != nil {
-		return err
-	}
-
-	s.args = []string{number}
-	return c.call(s)
 }
 
 // retryChange implements "muster rollout retry --host".
 func retryChange(s *session) error {
-	if len(s.args) == 0 || s.peek("change") != "" || s.peek("skip-interrupted") == "true" {
-		retry := command{route: "host.changes.retry", columns: changeColumns(), waits: waitsForHost}
+	retry := command{route: "host.changes.retry", columns: changeColumns(), waits: waitsForHost}
+	if len(s.args) == 0 {
+		return retryOldestFailure(s, retry)
+	}
+
+	if s.peek("skip-interrupted") == "true" {
 		return callForChange(s, retry, "failed ", model.ChangeView.Failed)
 	}
 
@@ -186,6 +157,40 @@ func retryChange(s *session) error {
 	}
 
 	return s.callRollout(op)
+}
+
+// retryOldestFailure calls retry for the oldest change of --host that is still failed and was not canceled. An outcome
+// asks for decisions in the same order, so the retry doesn't repeat a script that the user has yet to hear about. If
+// there is no such change, it takes the newest change that has failed or was canceled.
+func retryOldestFailure(s *session, retry command) error {
+	host, err := flaggedHost(s)
+	if err != nil {
+		return err
+	}
+
+	for _, number := range slices.Sorted(slices.Values(host.Failed)) {
+		change, err := s.cl.Direct().GetChange(s.ctx, host.Organization, host.Environment, host.Name, number)
+		if err != nil {
+			return err
+		}
+
+		if !change.Canceled {
+			s.args = []string{strconv.Itoa(number)}
+			return retry.call(s)
+		}
+	}
+
+	return callForChange(s, retry, "failed ", model.ChangeView.Failed)
+}
+
+// flaggedHost returns the host that --host names.
+func flaggedHost(s *session) (model.Host, error) {
+	path := map[string]string{}
+	if err := s.fillPath(path, []string{"org", "env", "host"}, nil); err != nil {
+		return model.Host{}, err
+	}
+
+	return s.cl.Direct().GetHost(s.ctx, path["org"], path["env"], path["host"], client.WithObfuscate(true))
 }
 
 // listChanges implements "muster rollout list --host". For tables and CSV, it adds a state of OK, PENDING or ERROR to
@@ -238,8 +243,8 @@ func listChanges(s *session) error {
 		return err
 	}
 
-	cols := output.Columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "STATE", "state",
-		"DESCRIPTION", "description", "CAUSE", "cause")
+	cols := output.Columns("NUMBER", "orderNum", "ROLLOUT", "rollout", "TIME", "created", "USER", "actor",
+		"STATE", "state", "DESCRIPTION", "description", "CAUSE", "cause")
 	isWaiting := func(doc json.RawMessage) bool { return output.Field(output.Parse(doc), "waiting") != "" }
 	if !all || slices.ContainsFunc(items, isWaiting) {
 		cols = append(cols, output.Columns("WAITS", "waiting")...)
@@ -290,116 +295,29 @@ func showChange(s *session, op client.Op) error {
 			"REASON", "error"))
 }
 
-// waitForChanges implements "muster rollout show --host --follow". It waits for the selected change and all
-// later ones. By default it starts at the first pending change, so that old failures don't fail the command.
-func waitForChanges(s *session) error {
-	op := client.Op{Name: "host.changes.list"}
-	err := s.fill(&op, nil)
+// waitForHost implements "muster rollout show --host --follow". It waits until the host has no pending change, and
+// returns the outcome of its present state, apart from drift.
+func waitForHost(s *session) error {
+	if len(s.args) > 0 {
+		return usagef("--follow waits for either a rollout or a host: omit the ID or --host")
+	}
+
+	host, err := flaggedHost(s)
 	if err != nil {
 		return err
 	}
 
-	// Keep following the same host, even if it is renamed during the wait.
-	op.Params, err = s.cl.PinHost(s.ctx, op.Params)
-	if err != nil {
-		return err
-	}
-
-	var after int
-	isFirstKnown := true
-	if len(s.args) > 0 || s.peek("change") != "" {
-		number, err := changeNumber(s, "", nil)
-		if err != nil {
-			return err
-		}
-
-		after, _ = strconv.Atoi(number) // changeNumber has checked it
-		after--
-	} else {
-		pending, err := client.List[model.ChangeView](s.ctx, s.cl, op)
-		if err != nil {
-			return err
-		}
-
-		isFirstKnown = len(pending) > 0
-		if isFirstKnown {
-			after = pending[0].OrderNum - 1
-		} else if after, err = s.cl.LastChange(s.ctx, op.Params); err != nil {
-			return err
-		}
-	}
-
-	progress := "muster rollout list --host " + model.ShellWord(op.Params["env"]+"/"+op.Params["host"])
-	return s.waitShownBy(progress, func(ctx context.Context) error {
-		return followChanges(ctx, s, op.Params, after, isFirstKnown)
-	})
+	// The ID still selects the host if it is renamed during the wait.
+	selector := model.Term("id", host.UUID)
+	s.expect(host.Organization, model.OutcomeScope{Selector: selector, DriftBefore: model.IgnoreDrift()})
+	return s.waitForHosts()
 }
 
-// followChanges waits until a host's changes with numbers above after have finished, and returns an error if a task
-// failed or a change was deleted before it had succeeded. It prints each task that succeeds, and each new reason for
-// waiting. host has the host's path parameters. isFirstKnown says that the change right after that number must exist.
-func followChanges(ctx context.Context, s *session, host map[string]string, after int, isFirstKnown bool) error {
-	isAwaited := map[int]bool{after + 1: isFirstKnown}
-	printed := map[string]bool{}
-	noteOnce := func(text string) {
-		if !printed[text] {
-			printed[text] = true
-			s.note("%s", output.OneLine(text))
-		}
-	}
-
-	changes, err := s.cl.WaitChanges(ctx, host, after, pollInterval, func(changes []model.ChangeView) {
-		for _, change := range changes {
-			isAwaited[change.OrderNum] = change.Pending() || change.Failed()
-			for _, task := range change.Tasks {
-				if task.Status == model.TaskOK {
-					noteOnce(taskText(change, task) + ": done")
-				}
-			}
-
-			if change.Pending() && change.Waiting != "" {
-				noteOnce(fmt.Sprintf("change %d waits: %s", change.OrderNum, change.Waiting))
-			}
-		}
-	})
-	if err != nil {
-		return err
-	}
-
-	return changesError(s, changes, isAwaited)
-}
-
-// changesError returns the outcome of a host's finished changes. isAwaited says, by number, whether a change was
-// pending or had failed when it was last seen.
-func changesError(s *session, changes []model.ChangeView, isAwaited map[int]bool) error {
-	failed := 0
-	for _, change := range changes {
-		failed += s.noteFailures(change)
-	}
-
-	if failed > 0 {
-		return failedError(failed, "task")
-	}
-
-	for _, number := range slices.Sorted(maps.Keys(isAwaited)) {
-		if isAwaited[number] {
-			return failedf("change %d was dismissed or withdrawn, so the host may not have it: see muster host show", number)
-		}
-	}
-
-	return nil
-}
-
-func taskText(change model.ChangeView, task model.TaskView) string {
-	return fmt.Sprintf("change %d, task %d, %s", change.OrderNum, task.OrderNum,
-		withApplication(task.Description, task.Application))
-}
-
-// noteFailures prints the errors of up to five failed tasks of a change, and returns how many tasks failed. Tasks that
-// were skipped because of an earlier failure are only counted in a summary line. If the change was undone as a whole,
-// it prints that report, and all tasks count as failed.
-func (s *session) noteFailures(change model.ChangeView) (failed int) {
+// noteFailures prints the errors of up to five failed tasks of a change. Tasks that were skipped because of an earlier
+// failure are only counted in a summary line. If the change was undone as a whole, it prints that report.
+func (s *session) noteFailures(change model.ChangeView) {
 	const maxShown = 5
+	failed := 0
 	skipped := 0
 	for _, task := range change.Tasks {
 		if task.Status != model.TaskError {
@@ -411,7 +329,7 @@ func (s *session) noteFailures(change model.ChangeView) (failed int) {
 				s.note("change %d: %s", change.OrderNum, output.OneLine(line))
 			}
 
-			return len(change.Tasks)
+			return
 		}
 
 		if failed > 0 && task.Error == model.SkippedText {
@@ -421,7 +339,8 @@ func (s *session) noteFailures(change model.ChangeView) (failed int) {
 
 		failed++
 		if failed <= maxShown {
-			s.note("%s", output.OneLine(taskText(change, task)+": "+task.Error))
+			s.note("change %d, task %d, %s", change.OrderNum, task.OrderNum,
+				output.OneLine(withApplication(task.Description, task.Application)+": "+task.Error))
 		}
 	}
 
@@ -436,6 +355,4 @@ func (s *session) noteFailures(change model.ChangeView) (failed int) {
 	if change.RetryAt != "" {
 		s.note("change %d: Muster will retry it at %s", change.OrderNum, change.RetryAt)
 	}
-
-	return failed
 }

@@ -315,7 +315,7 @@ func TestRolesOfASiteGiveEachHostOneChange(t *testing.T) {
 		site.Settle()
 		site.ExpectWaves(hosts)
 		site.ExpectSync("h01", model.InSync)
-		if got := e.ok("rollout show --change 1 --host Dev/h01 -o json"); !strings.Contains(got, "/x") ||
+		if got := e.ok("rollout show --host Dev/h01 -o json"); !strings.Contains(got, "/x") ||
 			!strings.Contains(got, "/etc/motd") || strings.Contains(got, "ERROR") {
 			t.Errorf("%d hosts: %s", hosts, got)
 		}

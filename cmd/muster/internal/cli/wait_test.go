@@ -308,11 +308,11 @@ func TestIDNamesTheRolloutEvenWithAHost(t *testing.T) {
 	site.Settle()
 	site.Failing = nil
 
-	change := strings.TrimSpace(e.ok("rollout show " + id + " --host h00 -o name"))
-	expectPrinted(e.shell, "rollout show --host h00 --change "+change, "ERROR")
-	e.expect("rollout show --host h00 --follow --change "+change, exitTasksFailed, "failed")
-	e.expect("rollout retry "+id+" --host h00 --change "+change, exitUsage, "not both")
-	e.expect("rollout retry --change "+change, exitUsage, "requires --host")
+	expectPrinted(e.shell, "rollout list --host h00", id)
+	expectPrinted(e.shell, "rollout show "+id+" --host h00", "ERROR")
+	e.expect("rollout show --host h00 --follow", exitTasksFailed, "failed")
+	e.expect("rollout show "+id+" --host h00 --follow", exitUsage, "either a rollout or a host")
+	e.expect("rollout retry --skip-interrupted", exitUsage, "requires --host")
 	e.expectWhile(site.Settle, "rollout retry "+id+" --host h00", exitDone, "Rollout "+id+" to 1 host")
 }
 
@@ -409,21 +409,27 @@ func TestFollowingAChangeFailsIfItIsDismissed(t *testing.T) {
 	e.ok("host reapply h00 --detach")
 	e.ok("host reapply h00 --detach")
 
-	// The command has seen the changes once it says why they wait.
-	stderr := &interrupter{prefix: "change 2 waits", interrupt: func() {
-		e.ok("rollout dismiss --host h00 --change 2")
-		site.SetOnline("h00", true)
-		site.Settle()
-	}}
-	root := Root("dev", func(k string) string { return e.env[k] })
-	root.SetErr(stderr)
-	status := Execute(t.Context(), root, strings.Fields("rollout show --host h00 --follow --timeout 1m"))
-	if status != exitTasksFailed || !strings.Contains(stderr.String(), "change 2 was dismissed") {
-		t.Errorf("exit status %d:\n%s", status, stderr)
-	}
+	id := e.newestRollout()
+	e.ok("api DELETE organizations/{org}/environments/Dev/hosts/h00/changes/2")
+	site.SetOnline("h00", true)
+	site.Settle()
 
-	e.expect("rollout show --host h00 --follow --change 2", exitTasksFailed, "change 2 was dismissed")
+	e.expect("rollout show "+id+" --follow", exitTasksFailed, "")
 	e.expect("rollout show --host h00 --follow", exitDone, "")
+}
+
+func TestRetryOfAHostTakesItsOldestUnresolvedFailure(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1)
+	site.Failing = []string{"h00"}
+	e.expectWhile(site.Settle, "host service restart h00 web nginx", exitTasksFailed, "")
+	e.expectWhile(site.Settle, "host reapply h00 web motd", exitTasksFailed, "")
+
+	site.Failing = nil
+	e.expectWhile(site.Settle, "rollout retry --host h00", exitDone, "restarted nginx")
+	e.expect("rollout show --host h00 --follow", exitTasksFailed, "/etc/motd")
+	e.ok("rollout retry --host h00 --detach")
+	e.expectWhile(site.Settle, "rollout show --host h00 --follow", exitDone, "")
 }
 
 func TestUnconfirmedPauseIsNotDone(t *testing.T) {
