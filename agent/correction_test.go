@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // enforcing is an agent that enforces the files /a and /b and the service s, with three attempts and a wait of 10
@@ -370,7 +371,7 @@ func TestLocalPauseIsReportedAndIgnoresTheWallClock(t *testing.T) {
 		p := localPause{Length: time.Minute, By: "root", Reason: "new\ndisks"}
 		p.Begun.Time = time.Now().Add(-24 * time.Hour)
 		p.Begun.Boot, p.Begun.Since = s.boot()
-		s.must(writeJSON(s.dir, pauseFile, p))
+		s.must(atomicfile.WriteJSON(filepath.Join(s.dir, pauseFile), p))
 		s.files.set("/a", "2")
 		s.expectWork(59 * time.Second)
 		if got := s.heartbeat().Policy.LocalPause; !strings.HasSuffix(got, ": new disks") {

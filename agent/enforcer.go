@@ -2,12 +2,9 @@ package agent
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"sync"
 	"time"
@@ -114,7 +111,8 @@ func openEnforcer(a *Agent) *enforcer {
 		awaiting:     time.Now(),
 	}
 
-	err := errors.Join(readJSON(a.stateDir, policyFile, &e.policy), readJSON(a.stateDir, correctionsFile, &e.stored))
+	err := errors.Join(atomicfile.ReadJSON(filepath.Join(a.stateDir, policyFile), &e.policy),
+		atomicfile.ReadJSON(filepath.Join(a.stateDir, correctionsFile), &e.stored))
 	if err != nil {
 		a.log.Error("no drift is corrected until the orchestrator sends the policy again", "error", err)
 	}
@@ -143,41 +141,14 @@ func openEnforcer(a *Agent) *enforcer {
 	return e
 }
 
-// readJSON decodes a file of the state directory. It does nothing if the file does not exist.
-func readJSON(dir, name string, into any) error {
-	data, err := os.ReadFile(filepath.Join(dir, name))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-
-	if err != nil {
-		return fmt.Errorf("read %s: %w", name, err)
-	}
-
-	if err := json.Unmarshal(data, into); err != nil {
-		return fmt.Errorf("read %s: %w", name, err)
-	}
-
-	return nil
-}
-
-// writeJSON replaces a file of the state directory.
-func writeJSON(dir, name string, value any) error {
-	data, err := json.Marshal(value)
-	if err != nil {
-		return fmt.Errorf("encode %s: %w", name, err)
-	}
-
-	return atomicfile.Write(filepath.Join(dir, name), data)
-}
-
 // save writes the attempts and the clock. Heartbeats report a failure. The caller holds mu.
 func (e *enforcer) save() error {
 	boot, since := e.a.clock.boot()
 	e.stored.Seen = journal.Seen{Time: e.a.clock.now(), Boot: boot, Since: since}
 	e.stored.Estimate = journal.Seen{Time: e.estimate.now(), Boot: boot, Since: since}
 	e.stored.Saved = time.Now()
-	return e.a.problems.record(correctionsFile, writeJSON(e.a.stateDir, correctionsFile, e.stored))
+	err := atomicfile.WriteJSON(filepath.Join(e.a.stateDir, correctionsFile), e.stored)
+	return e.a.problems.record(correctionsFile, err)
 }
 
 // close stores the clocks.

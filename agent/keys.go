@@ -68,12 +68,7 @@ func (k sealingKeys) private() (keys []*ecdh.PrivateKey) {
 func (k sealingKeys) public() []byte { return k.private()[0].PublicKey().Bytes() }
 
 func (k sealingKeys) write(dir string) error {
-	data, err := json.Marshal(k)
-	if err != nil {
-		return fmt.Errorf("store the agent's sealing key: %w", err)
-	}
-
-	if err := atomicfile.Write(filepath.Join(dir, sealingFile), data); err != nil {
+	if err := atomicfile.WriteJSON(filepath.Join(dir, sealingFile), k); err != nil {
 		return fmt.Errorf("store the agent's sealing key: %w", err)
 	}
 

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // localPause is the format of pauseFile: a pause of drift correction that somebody started on the machine itself.
@@ -25,7 +26,8 @@ type localPause struct {
 func Pause(dir string, length time.Duration, by, reason string) error {
 	boot, since := bootTime()
 	begun := journal.Seen{Time: time.Now(), Boot: boot, Since: since}
-	return writeJSON(dir, pauseFile, localPause{Begun: begun, Length: length, By: by, Reason: reason})
+	pause := localPause{Begun: begun, Length: length, By: by, Reason: reason}
+	return atomicfile.WriteJSON(filepath.Join(dir, pauseFile), pause)
 }
 
 // Resume ends a pause that Pause started.
@@ -38,7 +40,7 @@ func bootTime() (id string, since time.Duration) { return sys.BootID(), sys.Sinc
 
 func describeLocalPause(dir string, boot func() (string, time.Duration)) string {
 	var p localPause
-	if err := readJSON(dir, pauseFile, &p); err != nil {
+	if err := atomicfile.ReadJSON(filepath.Join(dir, pauseFile), &p); err != nil {
 		return "paused on the machine, since " + pauseFile + " cannot be read: run muster-agent resume there"
 	}
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/atomicfile"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -68,7 +69,7 @@ func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
 		rearmed = e.setRules(e.allowedRules())
 	}
 
-	if err := errors.Join(writeJSON(e.a.stateDir, policyFile, p), e.save()); err != nil {
+	if err := errors.Join(atomicfile.WriteJSON(filepath.Join(e.a.stateDir, policyFile), p), e.save()); err != nil {
 		// Delete the previous policy, or the agent could ignore a new pause after a restart.
 		err = errors.Join(err, os.RemoveAll(filepath.Join(e.a.stateDir, policyFile)))
 		e.a.log.Error("could not store the policy; after a restart nothing is corrected until it is sent again", "error", err)

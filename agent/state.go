@@ -83,12 +83,7 @@ func readKeys(dir string) (k keys, err error) {
 }
 
 func (k keys) write(dir string) error {
-	data, err := json.Marshal(k)
-	if err != nil {
-		return fmt.Errorf("store the agent's keys: %w", err)
-	}
-
-	if err := atomicfile.Write(filepath.Join(dir, keysFile), data); err != nil {
+	if err := atomicfile.WriteJSON(filepath.Join(dir, keysFile), k); err != nil {
 		return fmt.Errorf("store the agent's keys: %w", err)
 	}
 

@@ -126,7 +126,7 @@ func (m *Machine) locked(f func(r *Record) error) error {
 	return f(&r)
 }
 
-func (m *Machine) save(r *Record) error { return writeJSON(m.path(recordFile), r) }
+func (m *Machine) save(r *Record) error { return atomicfile.WriteJSON(m.path(recordFile), r) }
 
 // end records that a trial is over, and deletes what undoing needs.
 func (m *Machine) end(r *Record) error {
@@ -153,14 +153,4 @@ func readJSON(name string, into any) error {
 	}
 
 	return nil
-}
-
-// writeJSON replaces a file atomically and durably.
-func writeJSON(name string, value any) error {
-	data, err := json.Marshal(value)
-	if err != nil {
-		return err
-	}
-
-	return atomicfile.Write(name, data)
 }

@@ -177,7 +177,7 @@ func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.
 			return err
 		}
 
-		return writeJSON(name, e)
+		return atomicfile.WriteJSON(name, e)
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNotBegun, err)

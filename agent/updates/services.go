@@ -77,13 +77,8 @@ func (s *services) store(record turnRecord) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	data, err := json.Marshal(record)
-	if err != nil {
-		return fmt.Errorf("record the running services: %w", err)
-	}
-
 	if s.file != "" {
-		if err := atomicfile.Write(s.file, data); err != nil {
+		if err := atomicfile.WriteJSON(s.file, record); err != nil {
 			return fmt.Errorf("record the running services: %w", err)
 		}
 	}

@@ -95,16 +95,7 @@ func New(o Options) (*Driver, error) {
 }
 
 func (d *Driver) loadImages() error {
-	b, err := os.ReadFile(filepath.Join(d.o.Dir, imagesFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-
-	if err != nil {
-		return fmt.Errorf("read the images of simulated machines: %w", err)
-	}
-
-	if err := json.Unmarshal(b, &d.images); err != nil {
+	if err := atomicfile.ReadJSON(filepath.Join(d.o.Dir, imagesFile), &d.images); err != nil {
 		return fmt.Errorf("read the images of simulated machines: %w", err)
 	}
 
@@ -279,12 +270,7 @@ func facts(key, host string, given map[string]string) map[string]string {
 }
 
 func (m *machine) save() error {
-	b, err := json.Marshal(m.record)
-	if err != nil {
-		return fmt.Errorf("save the machine: %w", err)
-	}
-
-	if err := atomicfile.Write(filepath.Join(m.dir, recordFile), b); err != nil {
+	if err := atomicfile.WriteJSON(filepath.Join(m.dir, recordFile), m.record); err != nil {
 		return fmt.Errorf("save the machine: %w", err)
 	}
 
@@ -428,12 +414,7 @@ func (d *Driver) CreateImage(_ context.Context, c drivers.Call, image model.Imag
 
 	// Change d.images only after the new list is saved.
 	all := append(slices.Clone(d.images), image)
-	b, err := json.Marshal(all)
-	if err != nil {
-		return fmt.Errorf("save the image: %w", err)
-	}
-
-	if err := atomicfile.Write(filepath.Join(d.o.Dir, imagesFile), b); err != nil {
+	if err := atomicfile.WriteJSON(filepath.Join(d.o.Dir, imagesFile), all); err != nil {
 		return fmt.Errorf("save the image: %w", err)
 	}
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -70,17 +69,8 @@ func (s store) path(name string) string { return filepath.Join(string(s), name) 
 // load returns the manifest, which has no members if nothing is unpacked.
 func (s store) load() (*manifest, error) {
 	m := &manifest{Members: map[string]*member{}}
-	data, err := os.ReadFile(s.path(manifestFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return m, nil
-	}
-
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", s.path(manifestFile), err)
-	}
-
-	if err := json.Unmarshal(data, m); err != nil {
-		return nil, fmt.Errorf("read %s: %w", s.path(manifestFile), err)
+	if err := atomicfile.ReadJSON(s.path(manifestFile), m); err != nil {
+		return nil, err
 	}
 
 	return m, nil

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/atomicfile"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
@@ -46,7 +47,7 @@ func (c comparison) digest() string { return digestOfBytes([]byte(summarize(c.di
 // compareSubjects compares the watched paths, packages and services with the machine. It starts no Ansible.
 func (c *Type) compareSubjects(ctx context.Context, r *record, secrets resourcetype.Secrets) (result comparison) {
 	copies := sync.OnceValue(func() (texts map[string]string) {
-		_ = readJSON(c.stateFile(r.ID, copiesExtension), &texts) // without them, drift has no diffs
+		_ = atomicfile.ReadJSON(c.stateFile(r.ID, copiesExtension), &texts) // without them, drift has no diffs
 		return texts
 	})
 

@@ -3,10 +3,7 @@ package playbooks
 import (
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -102,29 +99,12 @@ func (c *Type) stateFile(id, extension string) string {
 	return filepath.Join(c.stateDir(), digestOfBytes([]byte(id))[:32]+extension)
 }
 
-// readJSON decodes a file. It does nothing if the file does not exist.
-func readJSON(name string, into any) error {
-	data, err := os.ReadFile(name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-
-	return json.Unmarshal(data, into)
-}
-
 func (c *Type) writeJSON(name string, value any) error {
-	data, err := json.Marshal(value)
-	if err != nil {
-		return err
-	}
-
 	if err := os.MkdirAll(c.stateDir(), 0o700); err != nil {
 		return err
 	}
 
-	return atomicfile.Write(name, data)
+	return atomicfile.WriteJSON(name, value)
 }
 
 // load returns the record of a playbook. If it has never run, or its file is damaged, the record has only the id. The
@@ -138,7 +118,7 @@ func (c *Type) load(id string) *record {
 	}
 
 	var stored record
-	if err := readJSON(c.stateFile(id, recordExtension), &stored); err != nil || stored.ID != id {
+	if err := atomicfile.ReadJSON(c.stateFile(id, recordExtension), &stored); err != nil || stored.ID != id {
 		return &record{ID: id}
 	}
 
@@ -192,6 +172,6 @@ func (c *Type) isTreeShared(dir, id string) bool {
 	names, _ := filepath.Glob(filepath.Join(c.stateDir(), "*"+recordExtension)) // the pattern is valid
 	return slices.ContainsFunc(names, func(name string) bool {
 		var other record
-		return readJSON(name, &other) == nil && other.ID != id && slices.Contains(other.Trees, dir)
+		return atomicfile.ReadJSON(name, &other) == nil && other.ID != id && slices.Contains(other.Trees, dir)
 	})
 }

@@ -106,16 +106,7 @@ type fakeType struct {
 
 func openFake(name, file string) (*fakeType, error) {
 	s := &fakeType{name: name, file: file, items: map[string]resource.State{}}
-	b, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) {
-		return s, nil
-	}
-
-	if err != nil {
-		return nil, fmt.Errorf("read the simulated %s: %w", name, err)
-	}
-
-	if err := json.Unmarshal(b, &s.items); err != nil {
+	if err := atomicfile.ReadJSON(file, &s.items); err != nil {
 		return nil, fmt.Errorf("read the simulated %s: %w", name, err)
 	}
 
@@ -200,12 +191,7 @@ func (s *fakeType) Apply(_ context.Context, id string, want json.RawMessage) (re
 }
 
 func (s *fakeType) save() error {
-	data, err := json.Marshal(s.items)
-	if err != nil {
-		return err
-	}
-
-	return atomicfile.Write(s.file, data)
+	return atomicfile.WriteJSON(s.file, s.items)
 }
 
 // compare returns how the recorded item differs from the desired attributes, and the item as it is after applying them.

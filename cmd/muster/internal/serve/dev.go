@@ -346,12 +346,7 @@ func (d *dev) loadOrChoosePorts(host string, nodes int) ([]int, error) {
 		return nil, err
 	}
 
-	data, err := json.Marshal(ports)
-	if err != nil {
-		return nil, err
-	}
-
-	return ports, atomicfile.Write(file, data)
+	return ports, atomicfile.WriteJSON(file, ports)
 }
 
 // devStartTimeout bounds how long the nodes may take to become ready.
