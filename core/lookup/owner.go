@@ -31,6 +31,23 @@ func AttachedHost(r state.Reader, o model.Owner) (string, bool) {
 	return "", false
 }
 
+// HostOfOwner returns the ID of the host that an owner of settings is or belongs to, or "".
+func HostOfOwner(r state.Reader, owner model.Owner) string {
+	switch owner.Level {
+	case model.LevelHost:
+		return owner.ID
+	case model.LevelContext:
+		if installed, ok := state.Get[model.ContextRow](r, owner.ID); ok {
+			return installed.HostID
+		}
+	case model.LevelPlatformContext, model.LevelDistributionContext:
+		hostID, _ := AttachedHost(r, owner)
+		return hostID
+	}
+
+	return ""
+}
+
 // TemplatedOfOwner returns the one application, platform or distribution that the settings of o configure. It returns
 // nil for owners such as hosts and environments, whose settings apply to all of them, and if the object does not exist.
 func TemplatedOfOwner(r state.Reader, o model.Owner) model.TemplatedRow {

@@ -336,14 +336,17 @@ func hostSettings(r state.Reader, h *model.HostRow, show Show) model.HostSetting
 // secretParametersOf is like SecretParameters for one object. It parses the schemas once for each transaction.
 func secretParametersOf(r state.Reader, k model.TemplatedRow) map[string]*model.Secrecy {
 	type key struct{ row model.TemplatedRow }
-	return state.Cached(r, key{k}, func() map[string]*model.Secrecy {
-		marked := map[string]*model.Secrecy{}
-		for _, p := range *k.ParameterList() {
-			if secrecy := model.ParseSecrecy(p.SettingSchema()); secrecy != nil {
-				marked[p.Key] = marked[p.Key].Or(secrecy)
-			}
-		}
+	return state.Cached(r, key{k}, func() map[string]*model.Secrecy { return DeclaredSecrets(k) })
+}
 
-		return marked
-	})
+// DeclaredSecrets returns, by key, what the parameters of one object mark as secret. The caller may modify the map.
+func DeclaredSecrets(k model.TemplatedRow) map[string]*model.Secrecy {
+	marked := map[string]*model.Secrecy{}
+	for _, p := range *k.ParameterList() {
+		if secrecy := model.ParseSecrecy(p.SettingSchema()); secrecy != nil {
+			marked[p.Key] = marked[p.Key].Or(secrecy)
+		}
+	}
+
+	return marked
 }

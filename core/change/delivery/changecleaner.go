@@ -358,7 +358,7 @@ func (cl *ChangeCleaner) scan(
 
 		// Counting reads all of the host's changes, so do it only once, and only when it is needed.
 		if failed == nil {
-			failed = unresolvedChanges(r, hostID)
+			failed = plan.FailedChangeIDs(r, hostID)
 			remaining = len(state.Keys[model.Change](r, model.ChangesOf(hostID))) -
 				len(state.Keys[model.Change](r, model.OpenChangesOf(hostID)))
 		}
@@ -384,16 +384,4 @@ func (cl *ChangeCleaner) scan(
 // isRetained reports whether the retention covers c, given that it is the oldest of count changes.
 func (cl *ChangeCleaner) isRetained(c *model.Change, count int, cutoff time.Time) bool {
 	return count <= minRetained || (count <= cl.retention.Max && !c.Created.Before(cutoff))
-}
-
-// unresolvedChanges returns the ids of a host's changes with unresolved failures.
-func unresolvedChanges(r state.Reader, hostID string) map[string]bool {
-	ids := map[string]bool{}
-	if i, ok := state.Get[model.MachineRow](r, hostID); ok {
-		for _, f := range plan.Failures(r, i) {
-			ids[f.Change] = true
-		}
-	}
-
-	return ids
 }

@@ -97,8 +97,7 @@ func (o *Roster) progressOfReader(
 	}
 
 	if !slices.ContainsFunc(state.List[model.Change](o.r, model.OpenChangesOf(hostID)), deliversList) {
-		machine, _ := state.Get[model.MachineRow](o.r, hostID) // the caller has checked that it exists
-		for _, failure := range plan.Failures(o.r, machine) {
+		for _, failure := range plan.HostFailures(o.r, hostID) {
 			change, ok := state.Find[model.Change](o.r, model.ChangeNumbered(hostID, failure.Num))
 			if ok && slices.Contains(appIDs, failure.AppID) && deliversList(change) {
 				return model.RolloutFailed, "an application that reads the list has failed tasks"

@@ -369,12 +369,7 @@ func (o *Roster) readersOf(list *hostList, environment, rollout string) (progres
 
 // hasFailedIn reports whether a host has an unresolved failure in one of some applications.
 func hasFailedIn(r state.Reader, hostID string, appIDs []string) bool {
-	machine, ok := state.Get[model.MachineRow](r, hostID)
-	if !ok {
-		return false
-	}
-
-	for _, failure := range plan.Failures(r, machine) {
+	for _, failure := range plan.HostFailures(r, hostID) {
 		if slices.Contains(appIDs, failure.AppID) {
 			return true
 		}

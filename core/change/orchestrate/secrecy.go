@@ -86,23 +86,12 @@ func editsOf[T any, P interface {
 // lostSecrets returns, by key, the secrecy (which parts of a value are secret) that an object's parameters declared
 // before an edit and no longer fully declare. updated is nil if the object was deleted.
 func lostSecrets(old, updated model.TemplatedRow) map[string]*model.Secrecy {
-	marked := func(k model.TemplatedRow) map[string]*model.Secrecy {
-		out := map[string]*model.Secrecy{}
-		for _, p := range *k.ParameterList() {
-			if s := model.ParseSecrecy(p.SettingSchema()); s != nil {
-				out[p.Key] = out[p.Key].Or(s)
-			}
-		}
-
-		return out
-	}
-
-	out := marked(old)
+	out := lookup.DeclaredSecrets(old)
 	if updated == nil {
 		return out
 	}
 
-	for key, s := range marked(updated) {
+	for key, s := range lookup.DeclaredSecrets(updated) {
 		if s.Covers(out[key]) {
 			delete(out, key)
 		}

@@ -173,17 +173,12 @@ func checkLinkCycle(r state.Reader, row *model.SettingRow) error {
 				"setting %q: its link passes through more than %d links: link to the value itself", row.Name, resolve.MaxLinks)
 		}
 
-		target, err := model.ParseLink(current.Link)
-		if err != nil {
-			return nil //nolint:nilerr // a malformed link ends the chain, so there is no cycle
+		owners, key, ok := resolve.LinkTarget(r, current)
+		if !ok {
+			return nil // the link ends the chain, so there is no cycle
 		}
 
-		o, ok := resolve.OwnerAt(r, target)
-		if !ok || o.OrgID != current.Owner.OrgID {
-			return nil
-		}
-
-		current = resolve.ActiveSetting(r, resolve.ChainOf(r, o), target.Key)
+		current = resolve.ActiveSetting(r, owners, key)
 		if current != nil && len(current.References) > 0 {
 			return model.Errorf(model.Invalid, "setting %q: its link leads to a setting that contains a reference: "+
 				"link to the value itself", row.Name)

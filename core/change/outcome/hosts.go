@@ -192,8 +192,7 @@ func (j *judge) judgeCanceled(h *host) bool {
 
 // judgeFailures reports whether a host has unresolved failures that count, and records the latest.
 func (j *judge) judgeFailures(h *host) bool {
-	machine, _ := state.Get[model.MachineRow](j.State, h.Row.ID)
-	failures := plan.Failures(j.State, machine)
+	failures := plan.HostFailures(j.State, h.Row.ID)
 
 	var latest *model.Change
 	counted := map[[2]string]bool{}

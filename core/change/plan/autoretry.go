@@ -47,11 +47,7 @@ func RetryTime(r state.Reader, change *model.Change) string {
 // ownsFailure returns a function that reports whether a failed task of a change is still unresolved, and no later
 // change has tried the same thing.
 func ownsFailure(r state.Reader, change *model.Change) func(*model.Task) bool {
-	var failures map[[2]string]failure
-	if machine, ok := state.Get[model.MachineRow](r, change.HostID); ok {
-		failures = Failures(r, machine)
-	}
-
+	failures := HostFailures(r, change.HostID)
 	return func(task *model.Task) bool {
 		resource, action := Subject(task)
 		return failures[[2]string{resource, action}].Change == change.ID

@@ -198,16 +198,7 @@ func FailedChanges(r state.Reader, hostID string) (changes []*model.Change) {
 		return nil
 	}
 
-	machine, ok := state.Get[model.MachineRow](r, hostID)
-	if !ok {
-		return nil
-	}
-
-	unresolved := map[string]bool{}
-	for _, f := range Failures(r, machine) {
-		unresolved[f.Change] = true
-	}
-
+	unresolved := FailedChangeIDs(r, hostID)
 	for _, change := range failed {
 		if unresolved[change.ID] {
 			changes = append(changes, lookup.WithTasks(r, change))

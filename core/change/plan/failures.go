@@ -72,6 +72,26 @@ func Failures(r state.Reader, i *model.MachineRow) map[[2]string]failure {
 	return left
 }
 
+// HostFailures returns the Failures of a host's machine, or nil if the host has no machine.
+func HostFailures(r state.Reader, hostID string) map[[2]string]failure {
+	machine, ok := state.Get[model.MachineRow](r, hostID)
+	if !ok {
+		return nil
+	}
+
+	return Failures(r, machine)
+}
+
+// FailedChangeIDs returns the set of the IDs of a host's changes that have HostFailures.
+func FailedChangeIDs(r state.Reader, hostID string) map[string]bool {
+	ids := map[string]bool{}
+	for _, f := range HostFailures(r, hostID) {
+		ids[f.Change] = true
+	}
+
+	return ids
+}
+
 // recordedFailures returns the latest failure of each subject (a resource and an action on it) in a machine's failed
 // changes, without looking at what happened afterwards. oldest is the number of a change at or before all of these
 // failures, or -1 if there are none.

@@ -112,17 +112,12 @@ func (x *impact) hasTargetValue(row *model.SettingRow) bool {
 		}
 
 		seen[row.Key()] = true
-		target, err := model.ParseLink(row.Link)
-		if err != nil {
+		chain, key, ok := resolve.LinkTarget(x.r, row)
+		if !ok {
 			return false
 		}
 
-		owner, ok := resolve.OwnerAt(x.r, target)
-		if !ok || owner.OrgID != row.Owner.OrgID {
-			return false
-		}
-
-		row = resolve.ActiveSetting(x.r, resolve.ChainOf(x.r, owner), target.Key)
+		row = resolve.ActiveSetting(x.r, chain, key)
 	}
 
 	return false
@@ -172,19 +167,8 @@ func (x *impact) links(places []revision.Place) {
 
 // hostOf returns the host of a context, or the owner itself.
 func (x *impact) hostOf(o model.Owner) model.Owner {
-	hostID := ""
-	ok := false
-	switch o.Level {
-	case model.LevelContext:
-		var ctx *model.ContextRow
-		if ctx, ok = state.Get[model.ContextRow](x.r, o.ID); ok {
-			hostID = ctx.HostID
-		}
-	case model.LevelPlatformContext, model.LevelDistributionContext:
-		hostID, ok = lookup.AttachedHost(x.r, o)
-	}
-
-	if !ok {
+	hostID := lookup.HostOfOwner(x.r, o)
+	if hostID == "" {
 		return o
 	}
 

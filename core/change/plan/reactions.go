@@ -342,10 +342,8 @@ func (p *planner) overdueNotifications() map[string]bool {
 		return due
 	}
 
-	if machine, ok := state.Get[model.MachineRow](p.r, p.host.ID); ok {
-		for _, f := range Failures(p.r, machine) {
-			due[f.handles] = true
-		}
+	for _, f := range HostFailures(p.r, p.host.ID) {
+		due[f.handles] = true
 	}
 
 	return due

@@ -393,7 +393,7 @@ func followLink(r state.Reader, row *model.SettingRow, seen []string) (Effective
 		return Effective{}, false
 	}
 
-	to, key, ok := linkTarget(r, row)
+	to, key, ok := LinkTarget(r, row)
 	if !ok {
 		return Effective{}, false
 	}
@@ -411,8 +411,8 @@ func followLink(r state.Reader, row *model.SettingRow, seen []string) (Effective
 	return target, ok
 }
 
-// linkTarget returns the chain and the key that a link leads to, within the organization.
-func linkTarget(r state.Reader, row *model.SettingRow) (Chain, string, bool) {
+// LinkTarget returns the chain and the key that a link leads to, within the organization.
+func LinkTarget(r state.Reader, row *model.SettingRow) (Chain, string, bool) {
 	t, err := model.ParseLink(row.Link)
 	if err != nil {
 		return Chain{}, "", false

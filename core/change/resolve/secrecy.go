@@ -120,7 +120,7 @@ func (m Marks) SettingSecrecy(c Chain, key string, seen []string) (*model.Secrec
 		return out, row
 	}
 
-	if to, target, ok := linkTarget(m.r, row); ok {
+	if to, target, ok := LinkTarget(m.r, row); ok {
 		linked, _ := m.SettingSecrecy(to, target, append(slices.Clone(seen), row.Key()))
 		out = out.Or(linked)
 	}

@@ -1,6 +1,7 @@
 package resolve
 
 import (
+	"cmp"
 	"encoding/json"
 
 	"github.com/muster-hq/muster/core/lookup"
@@ -19,15 +20,8 @@ func DestinationOf(r state.Reader, owner model.Owner) Destination {
 	switch owner.Level {
 	case model.LevelEnvironment:
 		return Destination{EnvID: owner.ID}
-	case model.LevelHost:
-	case model.LevelContext:
-		if installed, ok := state.Get[model.ContextRow](r, owner.ID); ok {
-			hostID = installed.HostID
-		}
-	case model.LevelPlatformContext, model.LevelDistributionContext:
-		if attached, ok := lookup.AttachedHost(r, owner); ok {
-			hostID = attached
-		}
+	case model.LevelHost, model.LevelContext, model.LevelPlatformContext, model.LevelDistributionContext:
+		hostID = cmp.Or(lookup.HostOfOwner(r, owner), hostID)
 	default:
 		return Destination{}
 	}

@@ -2,6 +2,7 @@ package access
 
 import (
 	"github.com/muster-hq/muster/core/change/resolve"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -34,7 +35,7 @@ func (g Grants) MayKnowSecrets(r state.Reader, owner model.Owner) bool {
 		return true
 	}
 
-	if owner.Level == model.LevelEnvironment || hostOf(state.Committed(r), owner) != "" {
+	if owner.Level == model.LevelEnvironment || lookup.HostOfOwner(state.Committed(r), owner) != "" {
 		return permissions.Has(model.PermDeploy)
 	}
 

@@ -175,28 +175,11 @@ func (g Grants) AtOwner(r state.Reader, owner model.Owner) model.Permissions {
 		return g.At(owner.ID, "")
 	}
 
-	if host, ok := state.Get[model.HostRow](r, hostOf(r, owner)); ok {
+	if host, ok := state.Get[model.HostRow](r, lookup.HostOfOwner(r, owner)); ok {
 		return g.OnHost(host)
 	}
 
 	return g.At("", "")
-}
-
-// hostOf returns the ID of the host that an owner of settings is or belongs to, or "".
-func hostOf(r state.Reader, owner model.Owner) string {
-	switch owner.Level {
-	case model.LevelHost:
-		return owner.ID
-	case model.LevelContext:
-		if installed, ok := state.Get[model.ContextRow](r, owner.ID); ok {
-			return installed.HostID
-		}
-	case model.LevelPlatformContext, model.LevelDistributionContext:
-		hostID, _ := lookup.AttachedHost(r, owner)
-		return hostID
-	}
-
-	return ""
 }
 
 // Throughout returns the permissions that apply in an environment and on every one of its hosts.
