@@ -313,9 +313,7 @@ func waitForRevocation(ctx context.Context, c *call, first *state.View, machineI
 			return true
 		}
 
-		idle, cancel := context.WithTimeout(ctx, streamIdle) // credentials expire without a write
-		_ = ws.Wait(idle)
-		cancel()
+		ws.WaitAtMost(ctx, streamIdle) // credentials expire without a write
 	}
 
 	return false

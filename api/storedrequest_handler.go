@@ -456,9 +456,7 @@ func (s *Server) RunStoredRequests(ctx context.Context) {
 			idle = time.Second
 		}
 
-		wait, cancel := context.WithTimeout(ctx, idle)
-		_ = ws.Wait(wait) // the next step follows in any case
-		cancel()
+		ws.WaitAtMost(ctx, idle)
 	}
 }
 

@@ -247,9 +247,7 @@ func (d *Dispatcher) runOffers(ctx context.Context) error {
 		var next time.Time
 		attempts, next = d.offerDue(ctx, d.cfg.Store.Local().Watched(ws), attempts)
 		elapsed := time.Since(start)
-		wait, cancel := context.WithDeadline(ctx, next)
-		_ = ws.Wait(wait) // the deadline is the next round
-		cancel()
+		ws.WaitAtMost(ctx, time.Until(next))
 		throttle(ctx, min(pauseFactor*elapsed, maxPause/10))
 	}
 

@@ -61,9 +61,7 @@ func (d *Dispatcher) runInventory(ctx context.Context) error {
 		pause = max(pause, pauseFactor*time.Since(start))
 		s.send(ctx, view, due)
 		if !more {
-			wctx, cancel := context.WithTimeout(ctx, pause)
-			_ = ws.Wait(wctx) // the timeout is the next round
-			cancel()
+			ws.WaitAtMost(ctx, pause)
 		}
 	}
 

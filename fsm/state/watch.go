@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"sync"
+	"time"
 
 	"github.com/muster-hq/muster/internal/sleep"
 )
@@ -102,6 +103,14 @@ func (ws *WatchSet) Wait(ctx context.Context) error {
 	case <-ctx.Done():
 		return fmt.Errorf("wait for a change: %w", ctx.Err())
 	}
+}
+
+// WaitAtMost is like Wait, but also returns after a timeout. It is for loops whose next step follows in any case.
+func (ws *WatchSet) WaitAtMost(ctx context.Context, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	_ = ws.Wait(ctx) // it only says that nothing has changed
 }
 
 // changed reports whether one of keys has changed since its index, or may have changed because the history no longer

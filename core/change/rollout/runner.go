@@ -109,9 +109,7 @@ func repeatSteps(
 		}
 
 		sleep.For(ctx, min(pause, maxPause))
-		wait, cancel := context.WithTimeout(ctx, idle)
-		_ = ws.Wait(wait) // the next step follows in any case
-		cancel()
+		ws.WaitAtMost(ctx, idle)
 	}
 }
 

@@ -33,9 +33,7 @@ func Run(ctx context.Context, store Store) error {
 			return err
 		}
 
-		wait, cancel := context.WithTimeout(ctx, idle)
-		_ = ws.Wait(wait) // the next step follows in any case
-		cancel()
+		ws.WaitAtMost(ctx, idle)
 		if !sleep.For(ctx, stepDelay) {
 			return nil
 		}

@@ -108,9 +108,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 		if len(r.active) == 0 {
 			ws := state.NewWatchSet()
 			ws.AddEvents(view)
-			idle, cancel := context.WithTimeout(ctx, sweepInterval)
-			_ = ws.Wait(idle) // after the timeout, a sweep is due
-			cancel()
+			ws.WaitAtMost(ctx, sweepInterval) // after the timeout, a sweep is due
 		}
 
 		// Let changes accumulate, so that one report covers many of them.

@@ -46,9 +46,7 @@ func Run(ctx context.Context, store Store) error {
 		}
 
 		// Sleep until there is a new event or the next sample is due.
-		wait, cancel := context.WithDeadline(ctx, nextSample)
-		_ = ws.Wait(wait)
-		cancel()
+		ws.WaitAtMost(ctx, time.Until(nextSample))
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // the end of ctx is the normal way to stop
 		}
