@@ -140,11 +140,7 @@ func completeOutput(
 
 	// The agent may have taken seconds, during which the caller could have lost access.
 	view := c.srv.cfg.Store.Local()
-	if err := c.caller.checkStillValid(view); err != nil {
-		return err
-	}
-
-	if at, err = c.scope(view); err != nil {
+	if at, err = c.reauthorize(view); err != nil {
 		return err
 	}
 

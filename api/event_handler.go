@@ -152,11 +152,7 @@ func (f *eventReader) cursorGone(view *state.View, why string) error {
 // The epoch changes when the cluster is restored, which makes earlier positions meaningless.
 func (f *eventReader) read(view *state.View, ws *state.WatchSet) ([]spec.Event, error) {
 	watched := view.Watched(ws)
-	if err := f.c.caller.checkStillValid(watched); err != nil {
-		return nil, err
-	}
-
-	at, err := f.c.scope(watched)
+	at, err := f.c.reauthorize(watched)
 	if err != nil {
 		return nil, err
 	}

@@ -63,11 +63,7 @@ func checkHasMachine(c *call, r state.Reader, at scope) error {
 // It returns Conflict if the path now names a different host.
 func checkStillAllowed(c *call, before scope) error {
 	view := c.srv.cfg.Store.Local()
-	if err := c.caller.checkStillValid(view); err != nil {
-		return err
-	}
-
-	at, err := c.scope(view)
+	at, err := c.reauthorize(view)
 	if err != nil {
 		return err
 	}

@@ -38,11 +38,7 @@ func authorizeRead(c *call, view *state.View) (*state.View, error) {
 
 // authorizeInView checks the caller's credentials and permissions in a view, and stores the scope in c.at.
 func authorizeInView(c *call, view *state.View) error {
-	if err := c.caller.checkStillValid(view); err != nil {
-		return err
-	}
-
-	at, err := c.scope(view)
+	at, err := c.reauthorize(view)
 	if err != nil {
 		return err
 	}

@@ -96,10 +96,6 @@ func authorizeAfterBody(c *call) error {
 
 	// The local state is at least as new as the view that authorized the request, and it needs no leader.
 	local := c.srv.cfg.Store.Local()
-	if err := c.caller.checkStillValid(local); err != nil {
-		return err
-	}
-
-	_, err := c.scope(local)
+	_, err := c.reauthorize(local)
 	return err
 }

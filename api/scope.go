@@ -181,6 +181,16 @@ func findHostByID(r state.Reader, at *scope, id string) (err error) {
 	return nil
 }
 
+// reauthorize returns the request's scope in a newer state than the one that authenticated it. It returns an error if
+// the caller's credentials or permissions have ended since.
+func (c *call) reauthorize(r state.Reader) (scope, error) {
+	if err := c.caller.checkStillValid(r); err != nil {
+		return scope{}, err
+	}
+
+	return c.scope(r)
+}
+
 // checkOtherPermissions checks the permissions that an endpoint needs outside of its own object: at the parent, where a
 // clone is created, and at every host of the environment.
 func checkOtherPermissions(c *call, at scope) error {

@@ -165,18 +165,9 @@ func scopeOfHost(c *call, r state.Reader, orgID, hostID string) (at scope, err e
 		return at, err
 	}
 
-	if at.host, err = lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
-		return at, err
-	}
-
-	if at.env, err = lookup.EnvironmentByID(r, orgID, at.host.EnvID()); err != nil {
-		return at, err
-	}
-
 	at.grants = c.caller.grantsOf(r, orgID)
-	at.permissions = at.grants.At(at.env.ID, hostID)
-	at.owner = lookup.OwnerOf(at.host)
-	return at, nil
+	err = findHostByID(r, &at, hostID)
+	return at, err
 }
 
 // sessionAudit starts the audit message of a session.
