@@ -1,9 +1,11 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/muster-hq/muster/dispatch/bus"
@@ -70,6 +72,32 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 	}
 
 	return err
+}
+
+// Serve calls Run and Connect until ctx ends or either of them fails. On shutdown, the agent first finishes its current
+// step. The connection is closed only afterward, so that the step's result can still be sent.
+func (a *Agent) Serve(ctx context.Context, dir string, urls []string) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	busCtx, disconnect := context.WithCancel(context.WithoutCancel(ctx))
+	defer disconnect()
+
+	var wg sync.WaitGroup
+	var connectErr error
+	wg.Go(func() {
+		connectErr = a.Connect(busCtx, dir, urls)
+		cancel()
+	})
+
+	err := a.Run(ctx)
+	disconnect()
+	wg.Wait()
+	if err != nil && !errors.Is(err, ErrUpgrade) {
+		a.log.Error("the agent failed", "error", err)
+	}
+
+	return cmp.Or(err, connectErr)
 }
 
 // serveConnection receives messages from the agent's queue and sends its reports over one connection. It returns when

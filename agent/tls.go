@@ -1,10 +1,8 @@
 package agent
 
 import (
-	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/hex"
 	"encoding/pem"
 	"fmt"
 	"os"
@@ -13,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/dispatch/bus"
+	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
@@ -84,8 +83,7 @@ func replaceCA(dir string, der []byte) error {
 
 // digestOf returns the digest of a CA in the form that enrollment tokens use.
 func digestOf(ca *x509.Certificate) string {
-	sum := sha256.Sum256(ca.Raw)
-	return hex.EncodeToString(sum[:])
+	return wire.Digest(ca.Raw)
 }
 
 // pinnedDigest returns the digest of the pinned CA, "" if there is none.

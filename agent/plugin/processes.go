@@ -4,11 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-hq/muster/agent/sys"
 )
 
 // processTree finds the descendants of this process, which is a subreaper: no process can leave or join them.
@@ -18,13 +19,12 @@ type processTree struct {
 
 // list returns the ids of the descendants. It examines only processes that are new since the last call.
 func (t *processTree) list() (pids []int) {
-	entries, _ := os.ReadDir("/proc") // the next call tries again
+	ids, _ := sys.ProcessIDs() // the next call tries again
 	before := t.descends
 	self := os.Getpid()
 	t.descends = map[int]bool{0: false, self: true}
-	for _, e := range entries {
-		pid, err := strconv.Atoi(e.Name())
-		if err != nil || pid == self {
+	for _, pid := range ids {
+		if pid == self {
 			continue
 		}
 
@@ -113,9 +113,9 @@ func killOrphans(session int, mark string) {
 	const quietRounds = 3 // the environment cannot be read while a process starts another program
 	deadline := time.Now().Add(killTimeout)
 	for quiet := 0; quiet < quietRounds && time.Now().Before(deadline); quiet++ {
-		entries, _ := os.ReadDir("/proc") // the next round tries again
-		for _, e := range entries {
-			if pid, err := strconv.Atoi(e.Name()); err == nil && isOrphan(pid, session, mark) {
+		ids, _ := sys.ProcessIDs() // the next round tries again
+		for _, pid := range ids {
+			if isOrphan(pid, session, mark) {
 				_ = unix.Kill(pid, unix.SIGKILL) // it may have ended
 				quiet = -1
 			}

@@ -10,18 +10,25 @@ import (
 // Process is a process that has not been reaped.
 type Process struct{ ID, Parent, Session int }
 
+// ProcessIDs returns the IDs of the processes that /proc lists. After an error, it returns the ones that it has read.
+func ProcessIDs() (ids []int, err error) {
+	entries, err := os.ReadDir("/proc")
+	for _, entry := range entries {
+		if id, err := strconv.Atoi(entry.Name()); err == nil {
+			ids = append(ids, id)
+		}
+	}
+
+	return ids, err
+}
+
 // Processes returns the processes that /proc lists. That includes zombies, because a process whose main thread has
 // exited looks like one while its other threads run.
 func Processes() []Process {
-	entries, _ := os.ReadDir("/proc") // without /proc, no process is known
+	ids, _ := ProcessIDs() // without /proc, no process is known
 	var all []Process
-	for _, entry := range entries {
-		id, err := strconv.Atoi(entry.Name())
-		if err != nil {
-			continue
-		}
-
-		stat, err := os.ReadFile("/proc/" + entry.Name() + "/stat")
+	for _, id := range ids {
+		stat, err := os.ReadFile("/proc/" + strconv.Itoa(id) + "/stat")
 		if err != nil {
 			continue
 		}

@@ -15,7 +15,6 @@ import (
 	"runtime"
 	"runtime/debug"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
@@ -373,7 +372,7 @@ func runAgent(
 	service.SetProbe(a.Probe) // for systemd's watchdog
 	log.Info("the agent is running", "agent", state.Identity.Agent, "organization", state.Identity.Organization,
 		"environment", state.Identity.Environment, "host", state.Identity.Host, "version", versionText())
-	err = serve(ctx, f, a, log)
+	err = a.Serve(ctx, f.state, f.urls)
 	closeErr := a.Close()
 	log.Info("the agent has stopped")
 	return cmp.Or(err, closeErr)
@@ -404,37 +403,6 @@ func serviceStatus(connected bool, id agent.Identity) string {
 
 	return fmt.Sprintf("Connected; enrolled as host %s in environment %s of organization %s",
 		id.Host, id.Environment, id.Organization)
-}
-
-// serve runs the agent and its bus connection until ctx ends or either of them fails. On shutdown, the agent first
-// finishes its current step. The connection is closed only afterward, so that the step's result can still be sent.
-func serve(ctx context.Context, f runFlags, a *agent.Agent, log *slog.Logger) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	connCtx, disconnect := context.WithCancel(context.WithoutCancel(ctx))
-	defer disconnect()
-
-	var wg sync.WaitGroup
-	var connectErr error
-	wg.Go(func() {
-		connectErr = a.Connect(connCtx, f.state, f.urls)
-		cancel()
-	})
-
-	err := a.Run(ctx)
-	disconnect()
-	wg.Wait()
-	if errors.Is(err, agent.ErrUpgrade) {
-		return err // not a failure: runCommand switches to the new binary
-	}
-
-	if err != nil {
-		log.Error("the agent failed", "error", err)
-		return err
-	}
-
-	return connectErr
 }
 
 // enrollOptions reads the token file and returns how to enroll the machine with it.

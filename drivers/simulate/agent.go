@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"path/filepath"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/muster-hq/muster/agent"
@@ -123,7 +122,7 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 		return err
 	}
 	defer a.Close()
-	return serve(ctx, a, state.Dir, d.o.URLs)
+	return a.Serve(ctx, state.Dir, d.o.URLs)
 }
 
 // sensors returns the sensor values that a simulated machine reports in place of the real machine's.
@@ -140,25 +139,4 @@ func sensors(facts map[string]string) map[string]any {
 	out["ip"] = ip
 	out["macaddress"] = map[string]string{}
 	return out
-}
-
-// serve runs the agent and its connection to the bus. When ctx ends, it stops the agent first and then the connection.
-func serve(ctx context.Context, a *agent.Agent, dir string, urls []string) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	busCtx, disconnect := context.WithCancel(context.WithoutCancel(ctx))
-	defer disconnect()
-
-	var wg sync.WaitGroup
-	var connectErr error
-	wg.Go(func() {
-		connectErr = a.Connect(busCtx, dir, urls)
-		cancel()
-	})
-
-	err := a.Run(ctx)
-	disconnect()
-	wg.Wait()
-	return errors.Join(err, connectErr)
 }

@@ -7,9 +7,10 @@ import (
 	"os"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/muster-hq/muster/agent/sys"
 )
 
 // readProc returns a file of a process, or "" if the process has ended.
@@ -24,13 +25,8 @@ func readProc(pid int, name string) (string, error) {
 
 // visitProcesses calls visit with a file of each process.
 func visitProcesses(file string, visit func(pid int, content string) error) error {
-	entries, err := os.ReadDir("/proc")
-	for _, e := range entries {
-		pid, err := strconv.Atoi(e.Name())
-		if err != nil {
-			continue
-		}
-
+	ids, err := sys.ProcessIDs()
+	for _, pid := range ids {
 		content, err := readProc(pid, file)
 		if err != nil {
 			return err

@@ -102,19 +102,14 @@ func (c *Type) endSessions(ctx context.Context, u sys.User) error {
 // listProcesses returns the live processes whose real user is uid. It skips the containers that root has started, where
 // the same number is a different user.
 func listProcesses(uid int) ([]int, error) {
-	entries, err := os.ReadDir("/proc")
+	ids, err := sys.ProcessIDs()
 	if err != nil {
 		return nil, err
 	}
 
 	var pids []int
-	for _, entry := range entries {
-		pid, err := strconv.Atoi(entry.Name())
-		if err != nil {
-			continue
-		}
-
-		data, _ := os.ReadFile("/proc/" + entry.Name() + "/status") // the process may have exited
+	for _, pid := range ids {
+		data, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/status") // the process may have exited
 		status := string(data)
 
 		// A process whose first thread has exited looks like a zombie, although its other threads run.
@@ -124,7 +119,7 @@ func listProcesses(uid int) ([]int, error) {
 		}
 
 		// A user needs a new user namespace to create a PID namespace.
-		if !isInOtherNamespace(entry.Name(), "pid") || isInOtherNamespace(entry.Name(), "user") {
+		if !isInOtherNamespace(strconv.Itoa(pid), "pid") || isInOtherNamespace(strconv.Itoa(pid), "user") {
 			pids = append(pids, pid)
 		}
 	}
