@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
@@ -12,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/typo"
 )
 
 // settingEndpoints returns the endpoints for settings. The same handlers serve every kind of owner, which they find in
@@ -158,7 +158,7 @@ func explainSetting(c *call, r state.Reader, at scope) (any, error) {
 		key := at.owner.BaseKey(e.Key)
 		if keys, all := plan.OtherKeys(r, at.owner, e.Key, see); all && !slices.Contains(keys, key) {
 			e.Unused = true
-			e.Similar = spec.Nearest(key, keys)
+			e.Similar = typo.Nearest(key, keys)
 		}
 	}
 

@@ -6,8 +6,6 @@ import (
 	"reflect"
 	"strings"
 	"sync"
-
-	"github.com/muster-hq/muster/internal/typo"
 )
 
 // IgnoredField is a field of a request body that the server does not store.
@@ -76,9 +74,6 @@ func OptionalFields() map[string]bool {
 
 	return all
 }
-
-// Nearest returns the known word that is most similar to another one, or "" if none is similar.
-func Nearest(word string, known []string) string { return typo.Nearest(word, known) }
 
 // Field is a field that clients may set in a request body.
 type Field struct {

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/typo"
 )
 
 // resourceTypesJSON is generated from the structs of the attributes and their comments: go generate ./api/spec.
@@ -56,7 +57,7 @@ func GetResourceType(name string) (ResourceType, error) {
 	hint := "use one of " + strings.Join(names, ", ")
 	if strings.HasPrefix(name, resourcetype.PluginPrefix) {
 		hint = "only the machine knows the attributes of a plugin"
-	} else if near := Nearest(fmt.Sprintf("%.40s", name), names); near != "" {
+	} else if near := typo.Nearest(fmt.Sprintf("%.40s", name), names); near != "" {
 		hint = fmt.Sprintf("did you mean %q?", near)
 	}
 

@@ -73,9 +73,14 @@ func (r OutcomeReason) String() string {
 // SomeNames lists the first names, and counts the others.
 func SomeNames(names []string) string {
 	const named = 5
-	if len(names) <= named {
+	return FirstNames(names, named)
+}
+
+// FirstNames is like SomeNames, but lists up to limit names.
+func FirstNames(names []string, limit int) string {
+	if len(names) <= limit {
 		return strings.Join(names, ", ")
 	}
 
-	return fmt.Sprintf("%s and %d more", SomeNames(names[:named]), len(names)-named)
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:limit], ", "), len(names)-limit)
 }

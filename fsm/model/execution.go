@@ -6,7 +6,6 @@ import (
 	"path"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -59,14 +58,8 @@ func (c *HostCommand) Times() (limit, expires time.Duration, err error) {
 }
 
 func commandTime(field, text string) (time.Duration, error) {
-	d, err := time.ParseDuration(text)
-	if days, ok := strings.CutSuffix(text, "d"); ok {
-		var n uint64
-		n, err = strconv.ParseUint(days, 10, 8)
-		d = time.Duration(n) * 24 * time.Hour
-	}
-
-	if err != nil || d < time.Second || d > maxCommandTime {
+	d := ParseDuration(text)
+	if d < time.Second || d > maxCommandTime {
 		return 0, Errorf(Invalid, "%s is %.40q: specify a time from 1s to 7d", field, text)
 	}
 

@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -190,15 +189,8 @@ const (
 // ParseLifetime parses a positive number of days such as 90d, or a duration such as 12h. It returns an Invalid error
 // that names the field.
 func ParseLifetime(field, text string) (time.Duration, error) {
-	const day = 24 * time.Hour
-	lifetime, err := time.ParseDuration(text)
-	if digits, isDays := strings.CutSuffix(text, "d"); isDays {
-		var days uint64
-		days, err = strconv.ParseUint(digits, 10, 16) // 16 bits of days cannot overflow a duration
-		lifetime = time.Duration(days) * day
-	}
-
-	if err != nil || lifetime <= 0 {
+	lifetime := ParseDuration(text)
+	if lifetime <= 0 {
 		return 0, Errorf(Invalid, "%s is %.40q: specify a duration such as 90d or 12h", field, text)
 	}
 

@@ -120,7 +120,7 @@ func (o *HostPlan) compareTrees(before, after []model.TreeEntry) (diffs, note st
 		diffs += o.treeFileDiff(name, pairs[name][0], pairs[name][1])
 	}
 
-	return diffs, "changed " + someOf(changed, maxTreeDiffs)
+	return diffs, "changed " + model.FirstNames(changed, maxTreeDiffs)
 }
 
 // treeFileDiff returns the diff of one file of a tree, or "" if it is too large or belongs to Ansible Vault. All hosts
@@ -181,19 +181,10 @@ func (o *HostPlan) playbookWarnings(task *model.Task) (warnings []string) {
 
 	for _, h := range hazards() {
 		if len(places[h]) > 0 && (h != ignoresCheckMode || playbook.Observe) {
-			warning := fmt.Sprintf("playbook %s: %s: %s", task.Origin.Name, h, someOf(places[h], maxTreeDiffs))
+			warning := fmt.Sprintf("playbook %s: %s: %s", task.Origin.Name, h, model.FirstNames(places[h], maxTreeDiffs))
 			warnings = append(warnings, model.PlainText(warning))
 		}
 	}
 
 	return warnings
-}
-
-// someOf lists up to limit names, and counts the others.
-func someOf(names []string, limit int) string {
-	if len(names) <= limit {
-		return strings.Join(names, ", ")
-	}
-
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:limit], ", "), len(names)-limit)
 }

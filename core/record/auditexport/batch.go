@@ -5,9 +5,7 @@ package auditexport
 import (
 	"bytes"
 	"crypto/ed25519"
-	"crypto/sha256"
 	"crypto/x509"
-	"encoding/hex"
 	"encoding/json"
 	"encoding/pem"
 	"errors"
@@ -68,12 +66,6 @@ func encodeBatch(key ed25519.PrivateKey, header Header, lines []byte) []byte {
 	header.Format = format
 	signed := append(jsonLine(header), lines...)
 	return append(signed, jsonLine(trailer{Signature: ed25519.Sign(key, signed)})...)
-}
-
-// digestOf returns the digest by which the next batch refers to a batch.
-func digestOf(batch []byte) string {
-	sum := sha256.Sum256(batch)
-	return hex.EncodeToString(sum[:])
 }
 
 // decodeBatch verifies a batch's signature and returns its header and records. The error says what is wrong with it.

@@ -180,7 +180,7 @@ func (e *Exporter) nextBatch(tx *state.Tx) (batch *model.PendingAuditBatch, more
 
 	data := encodeBatch(ed25519.NewKeyFromSeed(row.Seed), header, records.lines)
 	row.Pending = &model.PendingAuditBatch{
-		AuditBatchRef: model.AuditBatchRef{Chain: row.Chain, Batch: header.Batch, Digest: digestOf(data)},
+		AuditBatchRef: model.AuditBatchRef{Chain: row.Chain, Batch: header.Batch, Digest: state.Digest(data)},
 		Data:          data,
 		Records:       records.count,
 		Next:          records.next,

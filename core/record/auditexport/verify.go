@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // maxFileBytes is how much of a file Verify reads. It is far more than a batch can have.
@@ -111,7 +112,7 @@ func (v *verifier) addFile(key ed25519.PublicKey, name string, data []byte) {
 		v.problemf("%s: it has the content of %s, so files were renamed or reordered", name, own)
 	}
 
-	batch := validBatch{Header: header, digest: digestOf(data)}
+	batch := validBatch{Header: header, digest: state.Digest(data)}
 	for _, line := range lines {
 		batch.lost += line.Lost
 	}

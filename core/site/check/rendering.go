@@ -466,7 +466,7 @@ func (c *checker) report(found *occurrences, all []*installation) {
 	}
 	titles := distinct(found.in, title)
 	if len(titles) < len(distinct(all, title)) {
-		message += " (for " + listSome(titles) + ")"
+		message += " (for " + model.FirstNames(titles, 3) + ")"
 	}
 
 	affected := slices.DeleteFunc(slices.Clone(all), func(in *installation) bool {
@@ -498,13 +498,4 @@ func distinct(all []*installation, nameOf func(*installation) string) []string {
 	}
 
 	return names
-}
-
-func listSome(names []string) string {
-	const most = 3
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-	}
-
-	return strings.Join(names, ", ")
 }

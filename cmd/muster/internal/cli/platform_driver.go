@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/internal/typo"
 )
 
 func settingFlag(f *pflag.FlagSet) {
@@ -66,7 +66,7 @@ func misspelledSettings(answer []byte) (warnings []string) {
 	}
 
 	for _, setting := range doc.Settings {
-		if near := spec.Nearest(setting.Key, known); near != "" && !slices.Contains(known, setting.Key) {
+		if near := typo.Nearest(setting.Key, known); near != "" && !slices.Contains(known, setting.Key) {
 			warnings = append(warnings, fmt.Sprintf("there is no parameter %q: did you mean %q?", setting.Key, near))
 		}
 	}

@@ -2,31 +2,10 @@ package output
 
 import (
 	"encoding/csv"
-	"encoding/json"
 	"regexp"
 	"strconv"
 	"strings"
 )
-
-// printCSV prints objects as CSV with a heading.
-func (p Printer) printCSV(items []json.RawMessage, cols []Column) error {
-	rows := make([][]string, 1, len(items)+1)
-	for _, col := range cols {
-		rows[0] = append(rows[0], col.Title)
-	}
-
-	for _, item := range items {
-		doc := Parse(item)
-		cells := make([]string, len(cols))
-		for i, col := range cols {
-			cells[i] = Field(doc, col.Field)
-		}
-
-		rows = append(rows, cells)
-	}
-
-	return p.writeCSV(rows)
-}
 
 func (p Printer) writeCSV(rows [][]string) error {
 	for _, row := range rows {

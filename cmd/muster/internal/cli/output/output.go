@@ -83,7 +83,7 @@ func (p Printer) PrintList(items []json.RawMessage, cols []Column) error {
 		// Print an empty list as [] instead of null.
 		return p.PrintValue(append([]json.RawMessage{}, items...))
 	case p.Format == CSV:
-		return p.printCSV(items, cols)
+		return p.writeCSV(rowsOf(items, cols, func(cell string) string { return cell }))
 	case p.Format == "name":
 		for _, item := range items {
 			if _, err := fmt.Fprintln(p.W, Field(Parse(item), cols[0].Field)); err != nil {
@@ -98,7 +98,17 @@ func (p Printer) PrintList(items []json.RawMessage, cols []Column) error {
 		cols = withSiteColumn(cols, items...)
 	}
 
-	rows := [][]string{{}}
+	rows := rowsOf(items, cols, func(cell string) string { return OneLine(ReadableTime(cell)) })
+	if err := p.PrintTable(rows, maxCellLines); err != nil {
+		return err
+	}
+
+	return p.printOwnerProblems(items, cols)
+}
+
+// rowsOf returns the titles of the columns, followed by a row for each item. format turns a field into its cell.
+func rowsOf(items []json.RawMessage, cols []Column, format func(string) string) [][]string {
+	rows := make([][]string, 1, len(items)+1)
 	for _, col := range cols {
 		rows[0] = append(rows[0], col.Title)
 	}
@@ -107,17 +117,13 @@ func (p Printer) PrintList(items []json.RawMessage, cols []Column) error {
 		doc := Parse(item)
 		cells := make([]string, len(cols))
 		for i, col := range cols {
-			cells[i] = OneLine(ReadableTime(Field(doc, col.Field)))
+			cells[i] = format(Field(doc, col.Field))
 		}
 
 		rows = append(rows, cells)
 	}
 
-	if err := p.PrintTable(rows, maxCellLines); err != nil {
-		return err
-	}
-
-	return p.printOwnerProblems(items, cols)
+	return rows
 }
 
 // PrintOne prints one object. A table has a line for each column.
