@@ -87,8 +87,8 @@ func (c *Config) defaults() {
 type Stats struct {
 	Connections, Queues, Consumers int
 	Ready, Unacked                 int    // messages
-	Published, Delivered           uint64 // since the start
-	Returned, Dropped              uint64 // since the start; dropped: too old, or beyond a limit
+	Published                      uint64 // since the start
+	Dropped                        uint64 // since the start: too old, or beyond a limit
 	LoginsRefused, LoginsShed      uint64 // since the start; shed: closed before the handshake
 }
 

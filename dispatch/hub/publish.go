@@ -194,7 +194,6 @@ func (ch *channel) route(m *message, mandatory bool) {
 	}
 
 	if len(queues) == 0 && mandatory {
-		h.stats.Returned++
 		ch.conn.out.add(func(b []byte) []byte {
 			e := basicReturn.begin().short(codeNoRoute).shortstr("NO_ROUTE").shortstr(m.exchange).shortstr(m.key)
 			b = appendFrame(b, frameMethod, ch.id, e.b)

@@ -392,7 +392,6 @@ func (h *Hub) deliver(q *queue) {
 
 		e := q.pop()
 		tag := c.ch.track(e, q, c)
-		h.stats.Delivered++
 		c.ch.conn.out.add(func(b []byte) []byte {
 			m := basicDeliver.begin().shortstr(c.tag).longlong(tag).bit(e.redelivered).
 				shortstr(e.msg.exchange).shortstr(e.msg.key)

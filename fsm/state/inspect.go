@@ -15,9 +15,8 @@ type SnapshotContents struct {
 	Bytes   uint64               // compressed size
 	SHA256  string               // checksum of the whole file, in hex
 	Tables  map[string]TableSize // by name
-	Events  int
-	Changes int // changes in the change history
-	Commits int // commits in the change history
+	Changes int                  // changes in the change history
+	Commits int                  // commits in the change history
 }
 
 // TableSize is the size of one table in a snapshot.
@@ -65,7 +64,6 @@ func Inspect(r io.Reader, each func(RawRow) error) (*SnapshotContents, error) {
 	err = cmp.Or(err, restErr)
 
 	c.SnapshotInfo = l.info
-	c.Events = len(l.ring.list)
 	c.Bytes = uint64(*size)
 	c.SHA256 = hex.EncodeToString(sum.Sum(nil))
 	if l.history != nil {
