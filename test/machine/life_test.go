@@ -122,14 +122,14 @@ func TestOldAgentContinuesWhenNewOneFails(t *testing.T) {
 	// No time to clean up.
 	r.sh("kill -KILL $(systemctl show -P MainPID muster-agent); systemctl kill -s KILL muster-agent || true")
 	r.guest.Reboot(t)
-	r.waitMuster([]string{"api", "GET", changesPath + "6", "-o", "json"}, "restarted during its trial")
+	r.waitMuster([]string{"api", "GET", r.changePath(6), "-o", "json"}, "restarted during its trial")
 	r.expectBinary(old)
 
 	r.sh("systemctl stop muster-agent")
 	r.muster("agent", "upgrade", host, "--detach")
 	offer(old)
 	r.sh("rm -r /var/lib/muster-agent/contents; systemctl start muster-agent")
-	r.waitMuster([]string{"api", "GET", changesPath + "7", "-o", "json"}, "does not have this binary")
+	r.waitMuster([]string{"api", "GET", r.changePath(7), "-o", "json"}, "does not have this binary")
 	r.muster("agent", "upgrade", host)
 	r.contains(r.muster("host", "show", host, "-o", "wide"), "READY")
 }
