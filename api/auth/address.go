@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 )
 
@@ -36,13 +37,7 @@ func ParseProxies(texts []string) (Proxies, error) {
 
 // Trusts reports whether an address belongs to a trusted proxy.
 func (p Proxies) Trusts(a netip.Addr) bool {
-	for _, n := range p {
-		if n.Contains(a) {
-			return true
-		}
-	}
-
-	return false
+	return slices.ContainsFunc(p, func(n netip.Prefix) bool { return n.Contains(a) })
 }
 
 // Client returns the address of the client that sent r, or the zero value if it is invalid. Each proxy appends its own

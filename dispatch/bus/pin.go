@@ -2,16 +2,16 @@ package bus
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/hex"
 	"encoding/pem"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/muster-hq/muster/dispatch/wire"
 )
 
 // Pin verifies a hub of which only the digest of the CA is known, from a token or the request for a stream.
@@ -35,8 +35,7 @@ func (p *Pin) Config() *tls.Config {
 
 func (p *Pin) verify(cs tls.ConnectionState) error {
 	i := slices.IndexFunc(cs.PeerCertificates[1:], func(c *x509.Certificate) bool {
-		sum := sha256.Sum256(c.Raw)
-		return hex.EncodeToString(sum[:]) == p.Digest || (p.Learn && c.CheckSignatureFrom(c) == nil)
+		return wire.Digest(c.Raw) == p.Digest || (p.Learn && c.CheckSignatureFrom(c) == nil)
 	})
 
 	if i < 0 {
@@ -84,8 +83,7 @@ func (p *Pin) Learned() string {
 		return ""
 	}
 
-	sum := sha256.Sum256(p.ca.Raw)
-	return hex.EncodeToString(sum[:])
+	return wire.Digest(p.ca.Raw)
 }
 
 // PEM returns the verified CA, or nil.

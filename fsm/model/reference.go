@@ -3,6 +3,7 @@ package model
 import (
 	"bytes"
 	"encoding/json"
+	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/internal/exactjson"
@@ -138,13 +139,7 @@ func (s *Secrecy) HasLiteralSecret(value json.RawMessage) bool {
 func (s *Secrecy) hasScalar(value any) bool {
 	switch value := value.(type) {
 	case []any:
-		for _, item := range value {
-			if s.orWhole(s.item()).hasScalar(item) {
-				return true
-			}
-		}
-
-		return false
+		return slices.ContainsFunc(value, s.orWhole(s.item()).hasScalar)
 	case map[string]any:
 		for name, field := range value {
 			inner := s.field(name)

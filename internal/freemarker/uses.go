@@ -314,11 +314,5 @@ func MayUse(text string, names ...string) bool {
 		}
 	}
 
-	for _, n := range names {
-		if strings.Contains(text, n) {
-			return true
-		}
-	}
-
-	return false
+	return slices.ContainsFunc(names, func(name string) bool { return strings.Contains(text, name) })
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -404,14 +403,9 @@ func Summarize(all []Unapplied) string {
 	}
 
 	var titles []string
-	for _, u := range all[:min(len(all), maxNamed)] {
+	for _, u := range all {
 		titles = append(titles, u.Title)
 	}
 
-	text := "not applied: " + strings.Join(titles, ", ")
-	if len(all) > maxNamed {
-		text += fmt.Sprintf(" and %d more", len(all)-maxNamed)
-	}
-
-	return model.PlainText(text)
+	return model.PlainText("not applied: " + model.FirstNames(titles, maxNamed))
 }

@@ -73,11 +73,7 @@ func (d Diff) CheckNoUndo(tx *state.Tx, all []*model.RevisionRow, override []int
 
 func newReturning(undone *model.RevisionRow, number int, restored []string) Returning {
 	const maxNamed = 20
-	what := strings.Join(restored[:min(len(restored), maxNamed)], ", ")
-	if len(restored) > maxNamed {
-		what += fmt.Sprintf(" and %d more", len(restored)-maxNamed)
-	}
-
+	what := model.FirstNames(restored, maxNamed)
 	how := "reverted"
 	if undone.Canceled {
 		how = "canceled"

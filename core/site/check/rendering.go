@@ -466,7 +466,8 @@ func (c *checker) report(found *occurrences, all []*installation) {
 	}
 	titles := distinct(found.in, title)
 	if len(titles) < len(distinct(all, title)) {
-		message += " (for " + model.FirstNames(titles, 3) + ")"
+		const maxNamed = 3
+		message += " (for " + model.FirstNames(titles, maxNamed) + ")"
 	}
 
 	affected := slices.DeleteFunc(slices.Clone(all), func(in *installation) bool {
