@@ -2,7 +2,7 @@ import { html, useState } from "../vendor/preact.js";
 import { changeKind, inWords, onChanges } from "../fleet.js";
 import { useData } from "../live.js";
 import { orgURL, param, urlWith } from "../router.js";
-import { command, sentence } from "../text.js";
+import { apiCommand, sentence } from "../text.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Card, EmptyState } from "../parts/page.js";
 import { Status } from "../parts/status.js";
@@ -40,12 +40,12 @@ const columns = [
   },
 ];
 
-function Detail({ org, env, host, path, act, change }) {
+function Detail({ org, host, path, act, change }) {
   const state = stateOf(change);
   const changePath = `${path}/changes/${change.orderNum}`;
   const button = (action, verb, text) => {
     const request = { method: "PUT", path: `${changePath}/_${action}` };
-    const line = command("rollout", action, change.rollout, { host, org, env });
+    const line = apiCommand(request.method, request.path);
     const confirm = () => confirmWrite({ title: `${verb} on ${host}`, verb, text, request, command: line });
     return act && html`<div class="form-footer"><button class="btn" onClick=${confirm}>${verb}</button></div>`;
   };
