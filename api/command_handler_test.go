@@ -86,7 +86,8 @@ func TestCommandsAndFakeLiveOutputNeedTheShellPermission(t *testing.T) {
 		{"hugo", "GET", ro + "/live", "", 200, "printed by h00", "h01"},
 		{"hugo", "POST", inAcme + "/rollouts/_start", onBoth, 403, "1 of the 2 hosts", "printed"},
 		{"hugo", "PUT", waveEnv + "/hosts/h00/_run", `{"argv": ["id"]}`, 200, "Run id", "printed"},
-		{"audra", "GET", ro, "", 200, "exit status 1", "--key"},
+		{"audra", "GET", ro, "", 200, `"failed":`, "--key"},
+		{"audra", "GET", ro + "/hosts/", "", 200, "exit status 1", "--key"},
 		{"audra", "GET", ro + "/output", "", 403, "secrets", "printed"},
 		{"audra", "GET", ro + "/live", "", 403, "secrets", "printed"},
 		{"audra", "POST", inAcme + "/rollouts/_start", onBoth, 403, "shell permission", "printed"},
@@ -136,7 +137,9 @@ func TestCommandBeginsOnlyWhileItsAuthorHasTheRight(t *testing.T) {
 		t.Errorf("agents are offered %s", model.ToJSON(open))
 	}
 
-	w.play([]exchange{{"GET", inAcme + "/rollouts/" + lost, "", 200, "not run: tom may no longer run commands"}})
+	w.play([]exchange{
+		{"GET", inAcme + "/rollouts/" + lost + "/hosts/", "", 200, "not run: tom may no longer run commands"},
+	})
 }
 
 func TestAuditLogHasChecksAndTheCommandsOfWorkflows(t *testing.T) {

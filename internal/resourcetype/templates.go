@@ -125,7 +125,8 @@ func (d Definition) Render(
 
 		text, err = render(text)
 		var typed any
-		if t == nil || t.Kind() == reflect.String || !json.Valid([]byte(text)) || exactjson.Decode([]byte(text), &typed) != nil {
+		if t == nil || t.Kind() == reflect.String || !json.Valid([]byte(text)) ||
+			exactjson.Decode([]byte(text), &typed) != nil {
 			return text
 		}
 

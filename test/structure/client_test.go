@@ -13,8 +13,8 @@ import (
 func untypedCallers() []string {
 	return []string{
 		// These let session.fill take the level, path or query from flags.
-		"changeNumber", "listRollouts", "namesForWord", "queryView", "revert", "revertToTime", "runHostCommand",
-		"runWorkflow", "selectionRequest", "showPromotionDiff", "waitForChanges",
+		"callForChange", "listRollouts", "namesForWord", "queryView", "revert", "revertToTime", "runHostCommand",
+		"runWorkflow", "selectionRequest", "showPromotionDiff",
 
 		// These print the server's JSON, including the fields that this version doesn't know.
 		"cloneHost", "fetchClusterStatus", "listChanges", "listUsage", "readTokens",

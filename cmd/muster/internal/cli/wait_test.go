@@ -414,20 +414,20 @@ func TestFollowingAChangeFailsIfItIsDismissed(t *testing.T) {
 	site.SetOnline("h00", true)
 	site.Settle()
 
-	e.expect("rollout show "+id+" --follow", exitTasksFailed, "")
+	e.expect("rollout show "+id+" --follow", exitTasksFailed, "its change was deleted")
 	e.expect("rollout show --host h00 --follow", exitDone, "")
 }
 
 func TestRetryOfAHostTakesItsOldestUnresolvedFailure(t *testing.T) {
 	t.Parallel()
-	e, site := shop(t, 1)
+	e, site := shop(t, 1, "applications/extra.yaml", "format: 2\nfiles: [{name: x, path: /extra, content: x}]\n")
 	site.Failing = []string{"h00"}
 	e.expectWhile(site.Settle, "host service restart h00 web nginx", exitTasksFailed, "")
-	e.expectWhile(site.Settle, "host reapply h00 web motd", exitTasksFailed, "")
+	e.expectWhile(site.Settle, "app install extra h00", exitTasksFailed, "")
 
 	site.Failing = nil
 	e.expectWhile(site.Settle, "rollout retry --host h00", exitDone, "restarted nginx")
-	e.expect("rollout show --host h00 --follow", exitTasksFailed, "/etc/motd")
+	e.expect("rollout show --host h00 --follow", exitTasksFailed, "/extra")
 	e.ok("rollout retry --host h00 --detach")
 	e.expectWhile(site.Settle, "rollout show --host h00 --follow", exitDone, "")
 }
