@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"path/filepath"
@@ -30,6 +31,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/agent/upgrade"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Defaults of Options.
@@ -524,7 +526,7 @@ func (a *Agent) handleOrder(o wire.Order) error {
 	}
 
 	log.Info("accepted an order", "steps", o.Steps())
-	wakeUp(a.wake)
+	sleep.Wake(a.wake)
 	return nil
 }
 
@@ -585,19 +587,6 @@ func (a *Agent) resourceType(name string) (resource.Type, error) {
 		return c, nil
 	}
 
-	names := make([]string, 0, len(a.types))
-	for n := range a.types {
-		names = append(names, n)
-	}
-
-	slices.Sort(names)
+	names := slices.Sorted(maps.Keys(a.types))
 	return nil, fmt.Errorf("%w %q; it has: %s", errUnknownType, name, strings.Join(names, ", "))
-}
-
-// wakeUp signals ch, which has a buffer of one, without blocking.
-func wakeUp(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
 }

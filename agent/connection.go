@@ -1,13 +1,16 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -71,6 +74,32 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 	return err
 }
 
+// Serve calls Run and Connect until ctx ends or either of them fails. On shutdown, the agent first finishes its current
+// step. The connection is closed only afterward, so that the step's result can still be sent.
+func (a *Agent) Serve(ctx context.Context, dir string, urls []string) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	busCtx, disconnect := context.WithCancel(context.WithoutCancel(ctx))
+	defer disconnect()
+
+	var wg sync.WaitGroup
+	var connectErr error
+	wg.Go(func() {
+		connectErr = a.Connect(busCtx, dir, urls)
+		cancel()
+	})
+
+	err := a.Run(ctx)
+	disconnect()
+	wg.Wait()
+	if err != nil && !errors.Is(err, ErrUpgrade) {
+		a.log.Error("the agent failed", "error", err)
+	}
+
+	return cmp.Or(err, connectErr)
+}
+
 // serveConnection receives messages from the agent's queue and sends its reports over one connection. It returns when
 // ctx ends, publishing fails, or the broker cancels the consumer.
 func (a *Agent) serveConnection(ctx context.Context, s *bus.Session) error {
@@ -111,7 +140,7 @@ func (a *Agent) serveConnection(ctx context.Context, s *bus.Session) error {
 // stored. If the acknowledgment fails, the bus delivers the message again and the agent recognizes the duplicate.
 func (a *Agent) handleDelivery(ctx context.Context, d bus.Delivery) {
 	if err := a.Deliver(d.Body); err != nil {
-		sleep(ctx, redeliveryDelay)
+		sleep.For(ctx, redeliveryDelay)
 		if err := d.Nack(true); err != nil {
 			a.log.Debug("could not return a message to the queue", "error", err)
 		}

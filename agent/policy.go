@@ -11,6 +11,8 @@ import (
 
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/atomicfile"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -36,7 +38,7 @@ func (a *Agent) handlePolicy(p wire.Policy) {
 		}
 	}
 
-	wakeUp(a.wake)
+	sleep.Wake(a.wake)
 }
 
 // accept replaces and stores the policy, the orchestrator's rules for which drift to correct. It ignores a policy that
@@ -67,14 +69,14 @@ func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
 		rearmed = e.setRules(e.allowedRules())
 	}
 
-	if err := errors.Join(writeJSON(e.a.stateDir, policyFile, p), e.save()); err != nil {
+	if err := errors.Join(atomicfile.WriteJSON(filepath.Join(e.a.stateDir, policyFile), p), e.save()); err != nil {
 		// Delete the previous policy, or the agent could ignore a new pause after a restart.
 		err = errors.Join(err, os.RemoveAll(filepath.Join(e.a.stateDir, policyFile)))
 		e.a.log.Error("could not store the policy; after a restart nothing is corrected until it is sent again", "error", err)
 	}
 
 	if !p.Rules.PausedUntil.Equal(old.Rules.PausedUntil) {
-		wakeUp(e.pauseChanged) // an early heartbeat confirms the new pause
+		sleep.Wake(e.pauseChanged) // an early heartbeat confirms the new pause
 	}
 
 	return rearmed

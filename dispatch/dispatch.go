@@ -5,9 +5,11 @@
 package dispatch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -18,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Store is the part of the cluster that the dispatcher needs. Update fails with state.ErrFenced once a later
@@ -68,18 +71,12 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	set := func(d *time.Duration, v time.Duration) {
-		if *d == 0 {
-			*d = v
-		}
-	}
-
-	set(&c.HubsInterval, time.Second)
-	set(&c.ProbeInterval, 5*time.Second)
-	set(&c.Heartbeat, 10*time.Second)
-	set(&c.OrderTTL, 24*time.Hour)
-	set(&c.MinBackoff, 2*time.Second)
-	set(&c.MaxBackoff, 30*time.Second)
+	c.HubsInterval = cmp.Or(c.HubsInterval, time.Second)
+	c.ProbeInterval = cmp.Or(c.ProbeInterval, 5*time.Second)
+	c.Heartbeat = cmp.Or(c.Heartbeat, 10*time.Second)
+	c.OrderTTL = cmp.Or(c.OrderTTL, 24*time.Hour)
+	c.MinBackoff = cmp.Or(c.MinBackoff, 2*time.Second)
+	c.MaxBackoff = cmp.Or(c.MaxBackoff, 30*time.Second)
 	if c.Limits == (limits.Limits{}) {
 		c.Limits = limits.Default()
 	}
@@ -210,9 +207,7 @@ func (d *Dispatcher) runLinks(ctx context.Context) error {
 		}
 	}()
 
-	ticker := time.NewTicker(d.cfg.HubsInterval)
-	defer ticker.Stop()
-	for {
+	for range sleep.Every(ctx, d.cfg.HubsInterval) {
 		wanted := map[string]bool{}
 		for _, h := range d.cfg.Hubs() {
 			wanted[h.Name] = true
@@ -233,13 +228,9 @@ func (d *Dispatcher) runLinks(ctx context.Context) error {
 				delete(stops, name)
 			}
 		}
-
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-		}
 	}
+
+	return nil
 }
 
 // runQueueCleanup watches the list of agents. When an agent disappears, it forgets the agent's presence and deletes its
@@ -279,7 +270,7 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 		}
 
 		// Every enrollment wakes this loop, so pause in proportion to the cost of listing all agents.
-		sleep(ctx, min(10*pauseFactor*elapsed, maxPause))
+		throttle(ctx, min(10*pauseFactor*elapsed, maxPause))
 	}
 }
 
@@ -292,10 +283,7 @@ func (d *Dispatcher) wakeOutbox(agentID string) {
 	}
 
 	d.mu.Unlock()
-	select {
-	case d.wake <- struct{}{}:
-	default:
-	}
+	sleep.Wake(d.wake)
 }
 
 func (d *Dispatcher) takeResend() map[string]bool {
@@ -311,12 +299,7 @@ func (d *Dispatcher) allLinks() []*link {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	ls := make([]*link, 0, len(d.links))
-	for _, l := range d.links {
-		ls = append(ls, l)
-	}
-
-	return ls
+	return slices.Collect(maps.Values(d.links))
 }
 
 // addLink makes a link available for publishing until remove is called.

@@ -3,6 +3,7 @@ package dispatch
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // presence tracks which agents are online, and on which hub. It is kept in the leader's memory, because committing
@@ -237,10 +239,7 @@ func (p *presence) takeExcess() []string {
 // addTransition queues a transition. The caller must hold the lock.
 func (p *presence) addTransition(t agents.Transition) {
 	p.unrecorded[t.AgentID] = t
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
+	sleep.Wake(p.wake)
 }
 
 // restart starts a new grace period, in which no agent is marked as down.
@@ -283,11 +282,7 @@ func (p *presence) takeTransitions() (ts []agents.Transition, done []func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	ts = make([]agents.Transition, 0, len(p.unrecorded))
-	for _, t := range p.unrecorded {
-		ts = append(ts, t)
-	}
-
+	ts = slices.Collect(maps.Values(p.unrecorded))
 	clear(p.unrecorded)
 	done = p.onRecorded
 	p.onRecorded = nil

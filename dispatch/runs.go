@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -60,9 +61,7 @@ func (d *Dispatcher) runInventory(ctx context.Context) error {
 		pause = max(pause, pauseFactor*time.Since(start))
 		s.send(ctx, view, due)
 		if !more {
-			wctx, cancel := context.WithTimeout(ctx, pause)
-			_ = ws.Wait(wctx) // the timeout is the next round
-			cancel()
+			ws.WaitAtMost(ctx, pause)
 		}
 	}
 
@@ -208,9 +207,8 @@ func (d *Dispatcher) encodeCollect(view *state.View, a *model.Agent, runID, comm
 func (d *Dispatcher) runCleanup(ctx context.Context) error {
 	var lastCleaned state.Position
 	for minute := 0; ; minute++ {
-		sleep(ctx, time.Minute)
-		if ctx.Err() != nil {
-			return nil //nolint:nilerr // the dispatcher is stopping
+		if !sleep.For(ctx, time.Minute) {
+			return nil
 		}
 
 		if err := d.cleanUp(ctx, minute, &lastCleaned); err != nil && ctx.Err() == nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/apt"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/atomicfile"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // The limits of the check after a turn.
@@ -76,13 +77,8 @@ func (s *services) store(record turnRecord) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	data, err := json.Marshal(record)
-	if err != nil {
-		return fmt.Errorf("record the running services: %w", err)
-	}
-
 	if s.file != "" {
-		if err := atomicfile.Write(s.file, data); err != nil {
+		if err := atomicfile.WriteJSON(s.file, record); err != nil {
 			return fmt.Errorf("record the running services: %w", err)
 		}
 	}
@@ -181,10 +177,8 @@ func (s *services) settle(ctx context.Context, before map[string]string) (map[st
 			return problems, nil
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, settlePoll) {
 			return nil, ctx.Err()
-		case <-time.After(settlePoll):
 		}
 	}
 }

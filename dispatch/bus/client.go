@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -12,6 +13,8 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Config configures a connection to the bus.
@@ -88,10 +91,10 @@ func New(cfg Config) (*Conn, error) {
 		c.endpoints = append(c.endpoints, e)
 	}
 
-	setDefault(&c.cfg.Heartbeat, 15*time.Second)
-	setDefault(&c.cfg.Timeout, 20*time.Second)
-	setDefault(&c.cfg.MinBackoff, time.Second)
-	setDefault(&c.cfg.MaxBackoff, 30*time.Second)
+	c.cfg.Heartbeat = cmp.Or(c.cfg.Heartbeat, 15*time.Second)
+	c.cfg.Timeout = cmp.Or(c.cfg.Timeout, 20*time.Second)
+	c.cfg.MinBackoff = cmp.Or(c.cfg.MinBackoff, time.Second)
+	c.cfg.MaxBackoff = cmp.Or(c.cfg.MaxBackoff, 30*time.Second)
 	if c.cfg.NetDial == nil {
 		dial, err := proxyDialer(cfg.Proxy, proxyEnvironment())
 		if err != nil {
@@ -112,12 +115,6 @@ func (c *Conn) Addresses() []string {
 	}
 
 	return all
-}
-
-func setDefault(d *time.Duration, value time.Duration) {
-	if *d == 0 {
-		*d = value
-	}
 }
 
 // parseEndpoint parses an amqp:// or amqps:// URL. The port defaults to 5672 or 5671, and the virtual host to "/".
@@ -255,7 +252,8 @@ func (c *Conn) handleFailure(ctx context.Context, cause error, pause *backoff) e
 	}
 
 	log.WarnContext(ctx, "bus not connected", "error", cause, "again_in", wait)
-	return sleep(ctx, wait)
+	sleep.For(ctx, wait)
+	return ctx.Err()
 }
 
 // stableAfter is how long a connection must last to reset the backoff. It counts multiples of MinBackoff if the
@@ -295,17 +293,6 @@ func (c *Conn) runSession(
 	}
 
 	return lost, err
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
 
 // Dial opens one connection and tries each URL once. The connection is not opened again if it is lost.

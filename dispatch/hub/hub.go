@@ -6,6 +6,7 @@
 package hub
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Authenticator checks logins, like *bus.Policy. An error that wraps bus.ErrLogin means that the login is
@@ -70,29 +72,23 @@ func (c *Config) defaults() {
 		c.TurnAway = func() bool { return false }
 	}
 
-	orDefault(&c.Heartbeat, 15*time.Second)
-	orDefault(&c.HandshakeTimeout, 10*time.Second)
-	orDefault(&c.WriteTimeout, 20*time.Second)
+	c.Heartbeat = cmp.Or(c.Heartbeat, 15*time.Second)
+	c.HandshakeTimeout = cmp.Or(c.HandshakeTimeout, 10*time.Second)
+	c.WriteTimeout = cmp.Or(c.WriteTimeout, 20*time.Second)
 	if c.Limits == (limits.Limits{}) {
 		c.Limits = limits.Default()
 	}
 
-	orDefault(&c.FrameMax, 128<<10)
+	c.FrameMax = cmp.Or(c.FrameMax, 128<<10)
 	c.FrameMax = max(c.FrameMax, frameMinMax)
-}
-
-func orDefault[T int | time.Duration](v *T, value T) {
-	if *v == 0 {
-		*v = value
-	}
 }
 
 // Stats contains the numbers of objects and messages in a hub.
 type Stats struct {
 	Connections, Queues, Consumers int
 	Ready, Unacked                 int    // messages
-	Published, Delivered           uint64 // since the start
-	Returned, Dropped              uint64 // since the start; dropped: too old, or beyond a limit
+	Published                      uint64 // since the start
+	Dropped                        uint64 // since the start: too old, or beyond a limit
 	LoginsRefused, LoginsShed      uint64 // since the start; shed: closed before the handshake
 }
 
@@ -262,10 +258,7 @@ func (h *Hub) accept(ctx context.Context, ln net.Listener, use func(net.Conn)) e
 		}
 
 		h.cfg.Log.WarnContext(ctx, "hub: accept", "error", err) // for example, too many open files
-		select {
-		case <-ctx.Done():
-		case <-time.After(50 * time.Millisecond):
-		}
+		sleep.For(ctx, 50*time.Millisecond)
 	}
 }
 
@@ -376,11 +369,7 @@ func (h *Hub) stop(with func(*conn)) {
 // Disconnect closes the user's connections and returns their number.
 func (h *Hub) Disconnect(user string) int {
 	h.mu.Lock()
-	var conns []*conn
-	for c := range h.users[user] {
-		conns = append(conns, c)
-	}
-
+	conns := slices.Collect(maps.Keys(h.users[user]))
 	h.mu.Unlock()
 	for _, c := range conns {
 		c.closeWith(amqpErrorf(codeForced, "disconnected by the orchestrator"))
@@ -466,13 +455,7 @@ func (l *limiter) wait(ctx context.Context, maxWait time.Duration) bool {
 	l.next = slot.Add(l.gap)
 	l.mu.Unlock()
 	if d := slot.Sub(now); d > 0 {
-		t := time.NewTimer(d)
-		defer t.Stop()
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return false
-		}
+		return sleep.For(ctx, d)
 	}
 
 	return true

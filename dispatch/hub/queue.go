@@ -2,6 +2,7 @@ package hub
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"reflect"
 	"slices"
@@ -101,12 +102,7 @@ func (e *exchange) route(key string) []*queue {
 		}
 	}
 
-	list := make([]*queue, 0, len(matched))
-	for q := range matched {
-		list = append(list, q)
-	}
-
-	return list
+	return slices.Collect(maps.Keys(matched))
 }
 
 func merge(into, from map[*queue]bool) {
@@ -396,7 +392,6 @@ func (h *Hub) deliver(q *queue) {
 
 		e := q.pop()
 		tag := c.ch.track(e, q, c)
-		h.stats.Delivered++
 		c.ch.conn.out.add(func(b []byte) []byte {
 			m := basicDeliver.begin().shortstr(c.tag).longlong(tag).bit(e.redelivered).
 				shortstr(e.msg.exchange).shortstr(e.msg.key)

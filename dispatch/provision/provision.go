@@ -6,6 +6,7 @@
 package provision
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Store is the part of the cluster that the duty needs. Update fails with state.ErrFenced once a later term
@@ -43,16 +45,10 @@ type Config struct {
 const callsPerPlatform = 4
 
 func (c Config) withDefaults() Config {
-	set := func(d *time.Duration, v time.Duration) {
-		if *d == 0 {
-			*d = v
-		}
-	}
-
-	set(&c.CallTimeout, 2*time.Minute)
-	set(&c.Poll, 2*time.Second)
-	set(&c.MinBackoff, 2*time.Second)
-	set(&c.MaxBackoff, time.Minute)
+	c.CallTimeout = cmp.Or(c.CallTimeout, 2*time.Minute)
+	c.Poll = cmp.Or(c.Poll, 2*time.Second)
+	c.MinBackoff = cmp.Or(c.MinBackoff, 2*time.Second)
+	c.MaxBackoff = cmp.Or(c.MaxBackoff, time.Minute)
 	return c
 }
 
@@ -133,7 +129,7 @@ func (d *Duty) assignJobs(ctx context.Context, view *state.View) {
 			d.jobsMu.Lock()
 			defer d.jobsMu.Unlock()
 			delete(d.jobs, j.id)
-			signal(d.ended)
+			sleep.Wake(d.ended)
 		})
 	}
 
@@ -149,7 +145,7 @@ func (d *Duty) wake(id string) {
 	d.jobsMu.Lock()
 	defer d.jobsMu.Unlock()
 	if j := d.jobs[id]; j != nil {
-		signal(j.event)
+		sleep.Wake(j.event)
 	}
 }
 
@@ -230,19 +226,5 @@ func wait(ctx context.Context, ws *state.WatchSet, wake <-chan struct{}, until t
 	case <-wake:
 		cancel()
 		<-changed
-	}
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

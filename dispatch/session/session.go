@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -179,10 +180,7 @@ func (s *session) copyInput() {
 
 		held := false
 		for s.ctx.Err() == nil && s.isStateOlderThan(holdAfter) {
-			select {
-			case <-time.After(checkInterval):
-			case <-s.ctx.Done():
-			}
+			sleep.For(s.ctx, checkInterval)
 
 			held = true
 		}
@@ -268,7 +266,7 @@ func (s *session) write(lines []byte) error {
 
 // readSecrets updates the secrets that are masked in the recording, at most once a second.
 func (s *session) readSecrets() (err error) {
-	defer catchUnreadable(&err)
+	defer state.CatchUnreadable(&err)
 
 	view := s.relay.cfg.Store.Local()
 	if view.Index() == s.secretsIndex || time.Since(s.secretsRead) < time.Second {
@@ -285,27 +283,10 @@ func (s *session) readSecrets() (err error) {
 	return nil
 }
 
-// catchUnreadable must be deferred. Reading a row that cannot be decrypted panics, which must end only one session.
-func catchUnreadable(err *error) {
-	if p := recover(); p != nil {
-		var isUnreadable bool
-		*err, isUnreadable = state.Unreadable(p)
-		if !isUnreadable {
-			panic(p)
-		}
-	}
-}
-
 // watch returns when the session has ended, and ends it when it may not continue.
 func (s *session) watch() {
-	tick := time.NewTicker(checkInterval)
-	defer tick.Stop()
-	for s.ctx.Err() == nil {
+	for range sleep.Every(s.ctx, checkInterval) {
 		s.check()
-		select {
-		case <-tick.C:
-		case <-s.ctx.Done():
-		}
 	}
 }
 
@@ -319,7 +300,7 @@ func (s *session) check() {
 // endReason returns the reason why the SSH session must end, or nil if it may continue. It only reads this node's local
 // state, so any node can end a session by writing its row, without sending a message.
 func (s *session) endReason() (err error) {
-	defer catchUnreadable(&err)
+	defer state.CatchUnreadable(&err)
 
 	view := s.relay.cfg.Store.Local().WithTime(time.Now()) // logins expire without a write
 	row, exists := state.Get[model.HostSessionRow](view, s.row.ID)

@@ -6,12 +6,12 @@ import (
 	"log/slog"
 	"path/filepath"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/resource/simulated"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // restartDelay is the pause before a failed agent is restarted, as an init system would do.
@@ -53,10 +53,7 @@ func (d *Driver) start(m *machine) {
 			}
 
 			log.Warn("restarting the agent of a simulated machine", "error", err)
-			select {
-			case <-time.After(restartDelay):
-			case <-ctx.Done():
-			}
+			sleep.For(ctx, restartDelay)
 		}
 	}()
 }
@@ -125,7 +122,7 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 		return err
 	}
 	defer a.Close()
-	return serve(ctx, a, state.Dir, d.o.URLs)
+	return a.Serve(ctx, state.Dir, d.o.URLs)
 }
 
 // sensors returns the sensor values that a simulated machine reports in place of the real machine's.
@@ -142,25 +139,4 @@ func sensors(facts map[string]string) map[string]any {
 	out["ip"] = ip
 	out["macaddress"] = map[string]string{}
 	return out
-}
-
-// serve runs the agent and its connection to the bus. When ctx ends, it stops the agent first and then the connection.
-func serve(ctx context.Context, a *agent.Agent, dir string, urls []string) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	busCtx, disconnect := context.WithCancel(context.WithoutCancel(ctx))
-	defer disconnect()
-
-	var wg sync.WaitGroup
-	var connectErr error
-	wg.Go(func() {
-		connectErr = a.Connect(busCtx, dir, urls)
-		cancel()
-	})
-
-	err := a.Run(ctx)
-	disconnect()
-	wg.Wait()
-	return errors.Join(err, connectErr)
 }

@@ -3,7 +3,10 @@ package model
 import (
 	"bytes"
 	"encoding/json"
+	"slices"
 	"strings"
+
+	"github.com/muster-hq/muster/internal/exactjson"
 )
 
 // ReferenceField is the only field of a reference, which is the object {"$setting": "KEY"} within a setting's value. It
@@ -95,9 +98,7 @@ func cutReference(value []byte) (before []byte, key string, after []byte, found 
 // secrecy of a key. The elements of a list share one description, so what is secret in one of them is secret in all.
 func SecrecyOfReferences(value json.RawMessage, of func(key string) *Secrecy) *Secrecy {
 	var decoded any
-	decoder := json.NewDecoder(bytes.NewReader(value))
-	decoder.UseNumber()
-	if decoder.Decode(&decoded) != nil {
+	if exactjson.Decode(value, &decoded) != nil {
 		return &Secrecy{all: true}
 	}
 
@@ -138,13 +139,7 @@ func (s *Secrecy) HasLiteralSecret(value json.RawMessage) bool {
 func (s *Secrecy) hasScalar(value any) bool {
 	switch value := value.(type) {
 	case []any:
-		for _, item := range value {
-			if s.orWhole(s.item()).hasScalar(item) {
-				return true
-			}
-		}
-
-		return false
+		return slices.ContainsFunc(value, s.orWhole(s.item()).hasScalar)
 	case map[string]any:
 		for name, field := range value {
 			inner := s.field(name)

@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"math"
 	"sync"
+	"time"
+
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // WatchSet records what is read through watched views of one store, and waits until some of it changes. Use it once:
@@ -102,6 +105,14 @@ func (ws *WatchSet) Wait(ctx context.Context) error {
 	}
 }
 
+// WaitAtMost is like Wait, but also returns after a timeout. It is for loops whose next step follows in any case.
+func (ws *WatchSet) WaitAtMost(ctx context.Context, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	_ = ws.Wait(ctx) // it only says that nothing has changed
+}
+
 // changed reports whether one of keys has changed since its index, or may have changed because the history no longer
 // reaches back that far.
 func (s *Store) changed(restores uint64, keys map[changeKey]uint64) bool {
@@ -171,7 +182,7 @@ func (w *watchers) wake(changed []changeKey) {
 
 	for _, k := range changed {
 		for ch := range w.waiters[k] {
-			signal(ch)
+			sleep.Wake(ch)
 		}
 	}
 }
@@ -181,14 +192,7 @@ func (w *watchers) wakeAll() {
 	defer w.mu.Unlock()
 	for _, set := range w.waiters {
 		for ch := range set {
-			signal(ch)
+			sleep.Wake(ch)
 		}
-	}
-}
-
-func signal(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
 	}
 }

@@ -130,13 +130,13 @@ func TestImportTable(t *testing.T) {
 
 			// import nothing of ours
 			may := append(slices.Clone(r.may), "internal/atomicfile", "internal/osrelease", "internal/egress",
-				"internal/limits", "internal/sdnotify", "internal/systems", "fsm/seal")
+				"internal/limits", "internal/sdnotify", "internal/sleep", "internal/systems", "fsm/seal")
 
 			// imports only the model
 			may = append(may, "fsm/model/filetree")
 
 			// check strings and values
-			may = append(may, "internal/allow", "internal/resourcetype", "internal/jsonschema",
+			may = append(may, "internal/allow", "internal/exactjson", "internal/resourcetype", "internal/jsonschema",
 				"internal/pattern", "internal/redact", "internal/selector", "internal/typo")
 
 			// judge the inventory by security advisories

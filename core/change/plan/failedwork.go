@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -69,8 +68,7 @@ func FailedTask(change *model.Change) *model.Task {
 // DecisionReason says why only a user may retry a failed change, which must have its tasks, or returns "".
 func DecisionReason(r state.Reader, change *model.Change) string {
 	host, _ := state.Get[model.HostRow](r, change.HostID) // its changes are deleted with it
-	retry := fmt.Sprintf("muster rollout retry --host %s --change %d",
-		model.ShellWord(lookup.HostPath(r, host)), change.OrderNum)
+	retry := "muster rollout retry --host " + model.ShellWord(lookup.HostPath(r, host))
 	ro, hasRollout := state.Get[model.RolloutRow](r, change.Rollout)
 	switch failed := FailedTask(change); {
 	case slices.ContainsFunc(change.Tasks, isUncertain):
@@ -200,16 +198,7 @@ func FailedChanges(r state.Reader, hostID string) (changes []*model.Change) {
 		return nil
 	}
 
-	machine, ok := state.Get[model.MachineRow](r, hostID)
-	if !ok {
-		return nil
-	}
-
-	unresolved := map[string]bool{}
-	for _, f := range Failures(r, machine) {
-		unresolved[f.Change] = true
-	}
-
+	unresolved := FailedChangeIDs(r, hostID)
 	for _, change := range failed {
 		if unresolved[change.ID] {
 			changes = append(changes, lookup.WithTasks(r, change))

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Limits for the background task that Run implements.
@@ -32,12 +33,8 @@ func Run(ctx context.Context, store Store) error {
 			return err
 		}
 
-		wait, cancel := context.WithTimeout(ctx, idle)
-		_ = ws.Wait(wait) // the next step follows in any case
-		cancel()
-		select {
-		case <-time.After(stepDelay):
-		case <-ctx.Done():
+		ws.WaitAtMost(ctx, idle)
+		if !sleep.For(ctx, stepDelay) {
 			return nil
 		}
 	}

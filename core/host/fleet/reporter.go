@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Timing and size limits of a Reporter.
@@ -107,16 +108,12 @@ func (r *Reporter) Run(ctx context.Context) error {
 		if len(r.active) == 0 {
 			ws := state.NewWatchSet()
 			ws.AddEvents(view)
-			idle, cancel := context.WithTimeout(ctx, sweepInterval)
-			_ = ws.Wait(idle) // after the timeout, a sweep is due
-			cancel()
+			ws.WaitAtMost(ctx, sweepInterval) // after the timeout, a sweep is due
 		}
 
 		// Let changes accumulate, so that one report covers many of them.
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, gatherDelay) {
 			return nil
-		case <-time.After(gatherDelay):
 		}
 	}
 }

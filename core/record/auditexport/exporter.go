@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -60,9 +61,7 @@ func (e *Exporter) Run(ctx context.Context) error {
 			continue
 		}
 
-		select {
-		case <-time.After(Interval):
-		case <-ctx.Done():
+		if !sleep.For(ctx, Interval) {
 			return nil
 		}
 	}
@@ -181,7 +180,7 @@ func (e *Exporter) nextBatch(tx *state.Tx) (batch *model.PendingAuditBatch, more
 
 	data := encodeBatch(ed25519.NewKeyFromSeed(row.Seed), header, records.lines)
 	row.Pending = &model.PendingAuditBatch{
-		AuditBatchRef: model.AuditBatchRef{Chain: row.Chain, Batch: header.Batch, Digest: digestOf(data)},
+		AuditBatchRef: model.AuditBatchRef{Chain: row.Chain, Batch: header.Batch, Digest: state.Digest(data)},
 		Data:          data,
 		Records:       records.count,
 		Next:          records.next,

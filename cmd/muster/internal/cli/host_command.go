@@ -297,13 +297,14 @@ func noteHostProblems(s *session, host *model.Host, hostParams map[string]string
 
 		s.noteFailures(change)
 
-		// The number is only needed if the change's rollout has expired, or can no longer be retried.
-		target := change.Rollout
-		if ro, err := s.cl.GetRollout(s.ctx, hostParams["org"], target); err != nil || !slices.Contains(ro.Actions, "retry") {
-			target = fmt.Sprint("--change ", num)
+		// The change's rollout may have expired, or may no longer be retried as a whole.
+		args := host.Flags()
+		ro, err := s.cl.GetRollout(s.ctx, hostParams["org"], change.Rollout)
+		if err == nil && slices.Contains(ro.Actions, "retry") {
+			args = change.Rollout + " " + args
 		}
 
-		s.note("  to repeat what failed: muster rollout retry %s %s", target, host.Flags())
+		s.note("  to repeat what failed: muster rollout retry %s", args)
 	}
 
 	if host.Sync == model.SyncNotApplied && len(host.Failed) == 0 {
