@@ -550,6 +550,7 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 			return r, err
 		}
 
+		r.Changed = r.Changed || (r.Status == wire.StatusOK && ex.wasDoneByHand(ctx, s))
 		ex.recordTime(r, started)
 	}
 

@@ -129,6 +129,26 @@ func TestScriptThatTimesOutIsReportedAsInterrupted(t *testing.T) {
 	}
 }
 
+func TestServiceRestartsIfItsFileWasChangedByHandFirst(t *testing.T) {
+	t.Parallel()
+	s := newTestAgent(t)
+	s.services.running["nginx"] = true
+	s.files.values["/a"] = "1"
+	s.start()
+
+	service := apply("services", "nginx", "")
+	service.Want = json.RawMessage(`{"running":true}`)
+	service.Restart = []int{0}
+	s.runOrder(s.order(1, watched(apply("files", "/a", "1")), service))
+	s.files.set("/a", "2")
+	for number := 2; number <= 3; number++ {
+		s.runOrder(s.order(number, watched(apply("files", "/a", "2")), service))
+		if n := s.services.actCount("restart nginx"); n != 1 {
+			t.Errorf("%d restarts after order %d, want 1", n, number)
+		}
+	}
+}
+
 func TestServiceRestartsWhenFileChanged(t *testing.T) {
 	t.Parallel()
 	service := func() wire.Step {

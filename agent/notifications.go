@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -23,6 +24,24 @@ func notifiedBy(s step, r wire.StepResult) []string {
 	}
 
 	return nil
+}
+
+// wasDoneByHand reports whether a step had nothing to do only because someone had made the same change before. It still
+// counts as a change, because the services may be running with the state that the agent applied last.
+func (ex *execution) wasDoneByHand(ctx context.Context, s step) bool {
+	last := ex.a.store.want(s.Type, s.Resource)
+	isNewState := s.Verb == wire.VerbRelease || (s.Verb == wire.VerbApply && !bytes.Equal(last, s.Want))
+	if last == nil || !isNewState || slices.Contains([]string{servicesType, packagesType, resourcetype.Commands}, s.Type) {
+		return false
+	}
+
+	c, err := ex.a.resourceType(s.Type)
+	if err != nil || isRunner(c) {
+		return false
+	}
+
+	diff, err := ex.caller(c, s).check(ctx, s.Resource, last)
+	return err == nil && !diff.Empty()
 }
 
 // isNotified reports whether an order or a correction has sent a notification whose handler has not succeeded yet.

@@ -38,7 +38,7 @@ func (h *history) routines() []step {
 
 	return []step{
 		{"Edits", thenRelease(h.commitRandomEdits)},
-		{"Edits", thenRelease(h.commitRandomEdits)},
+		{"Edits that are first made by hand", h.anticipateEdits},
 		{"A revert in Git", thenRelease(h.revertInGit)},
 		{"A recovery", thenRelease(h.removeCauses)},
 	}
@@ -77,29 +77,50 @@ func (h *history) failHandler() {
 	h.release(h.obstruct("trouble/handler"))
 }
 
-// editByHand changes or deletes a file that Muster has written. It waits until the agent has reported that, because an
-// apply doesn't ask.
+// editByHand changes or deletes a file that Muster has written.
 func (h *history) editByHand() {
 	// A change that is still on its way could overwrite the edit.
 	h.reconnectHosts()
 	m := pick(h.editor, h.machines)
 	name := pick(h.editor, h.observe(m).below("etc/"))
-	if name == "" {
-		return
+	if name != "" {
+		h.overwrite(m, name, pick(h.editor, []string{"", "edited\n", "edited\n"}))
 	}
+}
 
-	if h.oneIn(3) {
+// overwrite replaces the content of a file, or deletes the file if content is empty. It waits until the agent has
+// reported that, because an apply doesn't ask.
+func (h *history) overwrite(m *machine, name, content string) {
+	if content == "" {
 		h.notef("%s$ rm /%s", m.name, name)
 		h.must(os.Remove(m.path(name)))
 	} else {
-		h.notef("%s$ echo edited >/%s", m.name, name)
-		h.must(os.WriteFile(m.path(name), []byte("edited\n"), 0o600))
+		h.notef("%s$ printf %q >/%s", m.name, content, name)
+		h.must(os.WriteFile(m.path(name), []byte(content), 0o600))
 	}
 
 	h.waitFor("the drift of "+name, func(ctx context.Context) (bool, error) {
 		drift, err := h.api.ListDrift(ctx, h.name, m.env, m.name)
 		return strings.Contains(string(model.ToJSON(drift)), strings.ReplaceAll(name, "/", "-")), err
 	})
+}
+
+// anticipateEdits commits edits, and makes them by hand in the existing files of a machine, without reloading anything.
+func (h *history) anticipateEdits() {
+	h.reconnectHosts()
+	h.commitRandomEdits()
+	m := pick(h.editor, h.machines)
+	have := h.observe(m)
+	want := h.config.expected(m.id)
+	for _, name := range have.below("etc/") {
+		// Otherwise the edit may end earlier drift, or need the generated secret.
+		isPlain := have[name] == h.saved[m.env].expected(m.id)[name]
+		if content := want[name]; content != have[name] && isPlain && !strings.Contains(content, "token=") {
+			h.overwrite(m, name, content)
+		}
+	}
+
+	h.release(m.env)
 }
 
 func (h *history) disconnectHost() {
