@@ -246,5 +246,10 @@ func TestPackageThatWasAlreadyBrokenFailsNoOther(t *testing.T) {
 		if _, err := packages.New(s, packages.Options{}).Apply(t.Context(), "x", nil); (err == nil) != c.succeeds {
 			t.Errorf("%s: Apply = %v", name, err)
 		}
+
+		// Only the broken package itself may have a corrected version.
+		if ran := strings.Join(s.ran, "\n"); strings.Contains(ran, " update") != (c.before == unpacked) {
+			t.Errorf("%s: Apply ran\n%s", name, ran)
+		}
 	}
 }

@@ -210,6 +210,11 @@ func (m manager) peers(ctx context.Context, db database, id string, w Want) (rem
 // changeOrUpdate is change, repeated with a new package index if the index seems outdated. A source that cannot be
 // updated matters only if no other source has the package.
 func (m manager) changeOrUpdate(ctx context.Context, id string, w Want) error {
+	// If the last installation has failed halfway, the sources may have a corrected version by now.
+	if _, pkg, err := m.find(ctx, id); err == nil && pkg.incomplete() && !w.removes() {
+		_ = m.refresh(ctx) // the known version may work too
+	}
+
 	err := m.change(ctx, id, w)
 	if !isNotAvailable(err) {
 		return err
