@@ -88,15 +88,24 @@ func promote(c *call, tx *state.Tx, at scope) (_ any, err error) {
 		return nil, err
 	}
 
+	current := rollout.LastPromoted(tx.Before(), at.env)
+	if req.UpTo > 0 && req.UpTo == current {
+		return repairEnvironment(c, tx, at, nil)
+	}
+
 	// A promotion can have as many rows as all the sites that it delivers.
 	tx.AllowLarge()
 	ro, begun, err := rollout.Promote(tx, at.env, req)
+	if model.CodeOf(err) == model.Conflict && current > 0 {
+		return nil, model.Errorf(model.Conflict, "%v. To only repair %s, pass --to %d", err, at.env.Name, current)
+	}
+
 	if err != nil {
 		return nil, err
 	}
 
 	if ro == nil {
-		return repairEnvironment(c, tx, at)
+		return repairEnvironment(c, tx, at, rollout.CheckNothingWaits(tx.Before(), at.env))
 	}
 
 	c.summary = "promoted from " + at.env.PromoteFrom + " to " + at.env.Name
@@ -112,15 +121,16 @@ func promote(c *call, tx *state.Tx, at scope) (_ any, err error) {
 	return change, startRepairs(c, tx, at, rollout.RepairRequest{EnvID: at.env.ID})
 }
 
-// repairEnvironment is all that a promotion does if the source has released nothing new.
-func repairEnvironment(c *call, tx *state.Tx, at scope) (any, error) {
+// repairEnvironment is all that a promotion does if it delivers nothing new. It returns ifIdle, which may be nil, if
+// there is nothing to repair either.
+func repairEnvironment(c *call, tx *state.Tx, at scope, ifIdle error) (any, error) {
 	c.summary = "had nothing to promote to " + at.env.Name + ", and looked for repairs"
 	change := model.TrackChange{Title: "Nothing to promote to " + at.env.Name}
 	if err := startRepairs(c, tx, at, rollout.RepairRequest{EnvID: at.env.ID}); err != nil || len(c.repairs.Planned) > 0 {
 		return change, err
 	}
 
-	return change, rollout.CheckNothingWaits(tx.Before(), at.env)
+	return change, ifIdle
 }
 
 // revertToTime returns the track of the environment in the path, or else the main track, to an earlier time.

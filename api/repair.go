@@ -30,11 +30,13 @@ func startRepairs(c *call, tx *state.Tx, at scope, req rollout.RepairRequest) er
 
 	req.Author = access.GrantsOf(tx.Before(), waves.Author, at.org.ID)
 	req.Edits = c.rollout
+	req.Canary = waves.Canary
 	if c.query.Has(spec.ParamPlan) {
 		req.Until = model.PlanTime(c.query.Get(spec.ParamPlan))
 	}
 
 	c.repairs = rollout.FindRepairs(c.rolloutViewer(tx.Untracked(), at), req)
+	c.addWarnings(c.repairs.Warnings)
 	started, err := c.repairs.Start(tx, waves)
 	for _, ro := range started {
 		c.alsoFollowed = append(c.alsoFollowed, ro.ID)

@@ -186,7 +186,8 @@ func finishSite(
 	}
 
 	if doc.Hotfix != "" {
-		return record, nil
+		track, _ := namedTrack(tx, at, doc.Hotfix) // the comparison has found it
+		return record, startRepairs(c, tx, at, rollout.RepairRequest{Site: doc.Site, EnvID: track.Key()})
 	}
 
 	isPartial := len(doc.Only) > 0

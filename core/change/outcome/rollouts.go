@@ -147,7 +147,9 @@ func (j *judge) retryCommand(ro *model.RolloutRow) string {
 	case ro.Reverts:
 	case hasTrack && from.IsPromotion:
 		return "muster promote " + model.ShellWord(env.Name)
-	case !from.IsHotfix && ro.Site != "":
+	case hasTrack && from.IsHotfix:
+		return "muster apply --hotfix " + model.ShellWord(env.Name)
+	case ro.Site != "":
 		return "muster apply"
 	}
 
@@ -205,7 +207,8 @@ func (j *judge) judgeWaitingHost(open rollout.Unfinished, h *host, waiting model
 
 // continueCommand returns the command that continues a stopped rollout.
 func (j *judge) continueCommand(open rollout.Unfinished) string {
-	if state.Any[model.RolloutHostRow](j.State, model.FailedHostsOf(open.Key())) {
+	isRepaired := open.HasRecovered && (open.Site != "" || j.originOf(open.Key()).IsPromotion)
+	if isRepaired || state.Any[model.RolloutHostRow](j.State, model.FailedHostsOf(open.Key())) {
 		return j.retryCommand(open.RolloutRow)
 	}
 

@@ -12,6 +12,8 @@ import (
 // Standing is what has happened since the last promotion to a track. It is derived from the history, so that cancels
 // and reverts have nothing to keep up to date. Each list starts with the oldest revision.
 type Standing struct {
+	Promotion int // number of the last promotion that is in effect, or 0
+
 	Waiting  []*model.RevisionRow // revisions of the source that have not been promoted, including open ones
 	Hotfixes []*model.RevisionRow // hotfixes that are in effect
 	Undone   []*model.RevisionRow // canceled or reverted revisions of the track that a promotion could bring back
@@ -22,7 +24,6 @@ func StandingOf(r state.Reader, track *model.TrackRow) (s Standing) {
 	source := SourceOf(r, track.ID)
 	undone := map[string]bool{}
 	var older []string // IDs of waiting revisions from before the last promotion
-	last := 0          // number of the last promotion
 	for number, row := range Newest(r, track.OrgID, 0) {
 		if row.ID == track.Since {
 			break
@@ -34,7 +35,7 @@ func StandingOf(r state.Reader, track *model.TrackRow) (s Standing) {
 
 		if row.Track == track.ID && s.addOwn(row, undone) {
 			older = row.Remaining
-			last = number
+			s.Promotion = number
 			break
 		}
 	}
@@ -49,8 +50,8 @@ func StandingOf(r state.Reader, track *model.TrackRow) (s Standing) {
 		return row.Canceled
 	})...)
 
-	if last > 0 {
-		s.addEarlierUndone(r, track, last)
+	if s.Promotion > 0 {
+		s.addEarlierUndone(r, track, s.Promotion)
 	}
 
 	index := NewIndex(r, track.OrgID)

@@ -181,6 +181,9 @@ type Unfinished struct {
 	State     model.RolloutState
 	IsBlocked bool                // see model.RolloutProgress.Blocked
 	Waiting   []model.RolloutHost // only the hosts of a blocked rollout have more than their ID
+
+	// HasRecovered means that it was stopped by hosts that have succeeded since, so a repair would continue it.
+	HasRecovered bool
 }
 
 // ListUnfinished returns the open rollouts that change hosts, newest first. Unlike the other methods, it includes the
@@ -193,6 +196,7 @@ func (v Viewer) ListUnfinished() (all []Unfinished) {
 		}
 
 		open := Unfinished{RolloutRow: ro, State: s.state(), IsBlocked: v.isBlocked(s, s.holdingUp(v.State))}
+		open.HasRecovered = s.Halt == model.RolloutStopped && s.hasRecovered(v.State)
 		rows := append(s.in(model.RolloutPending), s.in(model.RolloutRunning)...)
 		if open.IsBlocked {
 			open.Waiting = v.hosts(s, rows)

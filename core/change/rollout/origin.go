@@ -23,7 +23,8 @@ func OriginOf(r state.Reader, ro *model.RolloutRow) Origin {
 	from := Origin{
 		Sites:       []string{ro.Site},
 		Track:       ro.Repair.Track,
-		IsPromotion: ro.Repair.Track != model.MainTrack,
+		IsPromotion: ro.Repair.Track != model.MainTrack && ro.Site == "",
+		IsHotfix:    ro.Repair.Track != model.MainTrack && ro.Site != "",
 		Created:     ro.Created,
 	}
 

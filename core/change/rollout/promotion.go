@@ -55,6 +55,15 @@ func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *
 	return ro, true, load(tx, ro).checkPredecessors(tx.Untracked(), env, req.Override)
 }
 
+// LastPromoted returns the number of the newest promotion to an environment that is in effect, or 0.
+func LastPromoted(r state.Reader, env *model.EnvironmentRow) int {
+	if track, ok := state.Get[model.TrackRow](r, env.ID); ok {
+		return revision.StandingOf(r, track).Promotion
+	}
+
+	return 0
+}
+
 // CheckNothingWaits returns a Conflict error if an environment with promoteFrom has yet to receive revisions that its
 // source has not released.
 func CheckNothingWaits(r state.Reader, env *model.EnvironmentRow) error {

@@ -17,7 +17,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// RepairRequest says what an apply or a promotion is responsible for. It has either Site or EnvID.
+// RepairRequest says what an apply or a promotion is responsible for. An apply has Site, a promotion has EnvID, and a
+// hotfix has both.
 type RepairRequest struct {
 	Site      string
 	Owns      func(id string) bool // reports whether the applied part of the site has the object with an ID
@@ -27,8 +28,11 @@ type RepairRequest struct {
 
 	Edits  *model.RolloutRow // the request's own rollout, or nil
 	Author access.Grants     // only the hosts to which the author may deploy are repaired
+	Canary string            // ID of the host that the request wants to go first, or ""
 	Until  time.Time         // if not zero, trouble that began later is left alone
 }
+
+func (req RepairRequest) isHotfix() bool { return req.Site != "" && req.EnvID != "" }
 
 // Repairs is what it takes to bring hosts to their desired state, apart from the edits of a request.
 type Repairs struct {
@@ -37,7 +41,8 @@ type Repairs struct {
 
 	Planned   []model.PlanRepair // of the hosts that the caller may read
 	LeftAlone []model.PlanGroup  // likewise
-	Newest    time.Time          // when the newest trouble began, or zero if there is none
+	Warnings  []string
+	Newest    time.Time // when the newest trouble began, or zero if there is none
 
 	retried  []status              // the rollouts that try their failed hosts again
 	work     map[string]hostRepair // by host ID
@@ -50,6 +55,11 @@ type Repairs struct {
 func FindRepairs(v Viewer, req RepairRequest) Repairs {
 	p := Repairs{RepairRequest: req, Viewer: v, work: map[string]hostRepair{}, retrying: map[string]bool{}}
 	for _, ro := range mayBeOpen(v.State, v.OrgID) {
+		if req.Edits == nil && req.Canary != "" && req.Canary != ro.Waves.Canary && ro.Unreleased && p.isOwn(ro) {
+			p.Warnings = append(p.Warnings, "rollout "+ro.ID+" is still open and keeps its own waves, so --canary doesn't "+
+				"apply to it: see muster rollout show "+ro.ID)
+		}
+
 		switch {
 		case ro.HaltIn(v.State.Epoch()) == model.RolloutStopped && p.isOwn(ro):
 			p.addRetry(load(v.State, ro))
@@ -77,7 +87,7 @@ func FindRepairs(v Viewer, req RepairRequest) Repairs {
 // revision can't be divided.
 func (p *Repairs) isOwn(ro *model.RolloutRow) bool {
 	switch {
-	case p.IsPartial:
+	case p.IsPartial, p.isHotfix() && !OriginOf(p.State, ro).IsHotfix:
 		return false
 	case ro.HostList != "":
 		return slices.ContainsFunc(load(p.State, ro).rows, func(row *model.RolloutHostRow) bool {
@@ -90,7 +100,7 @@ func (p *Repairs) isOwn(ro *model.RolloutRow) bool {
 
 // applicationsOn returns the IDs of the applications that the request repairs on a host.
 func (p *Repairs) applicationsOn(hostID string) []string {
-	if revision.TrackOfHost(p.State, hostID) != model.TrackID(p.EnvID) {
+	if p.isHotfix() || revision.TrackOfHost(p.State, hostID) != model.TrackID(p.EnvID) {
 		return nil
 	}
 

@@ -14,7 +14,7 @@ import (
 // applyHotfix implements "muster apply --hotfix". It sends the edits between the applied commit from which the checkout
 // has branched and the checkout itself, and they change only one environment.
 func applyHotfix(s *session, c *comparison, env string) error {
-	if name := s.firstPassed([]string{"only", "take-over", "base", "destroy", "no-repair"}); name != "" {
+	if name := s.firstPassed([]string{"only", "take-over", "base", "destroy"}); name != "" {
 		return usagef("--hotfix cannot be combined with --%s, because it sends only the edits since an applied "+
 			"commit: omit one of them", name)
 	}
@@ -37,7 +37,7 @@ func applyHotfix(s *session, c *comparison, env string) error {
 
 	if lacking := c.plan.Site.Lacking; len(lacking) > 0 {
 		text := env + " differs from this checkout in objects that the hotfix does not edit: " + strings.Join(lacking, ", ")
-		if !c.hasWork() {
+		if len(c.plan.Site.Differences) == 0 {
 			return model.Errorf(model.Conflict, "%s; nothing was done: promote those changes first, or start from the "+
 				"commit that %s runs. To replace a secret from !env or !file, run muster secret set KEY --env %s",
 				text, env, model.ShellWord(env))

@@ -28,7 +28,8 @@ The command shows the plan and asks for confirmation. A promotion is a revision,
 the environment's gates and waves like any other change.
 
 It also repairs the environment's hosts, even if no change is waiting. So if it fails, fix the cause
-and run it again.
+and run it again. To repair without promoting anything, pass the number of the last promotion to
+--to.
 
 A promotion is refused if it would overwrite a hotfix, bring back a change that was canceled or
 reverted in the environment, or deliver a revision that is failing in the source environment. To

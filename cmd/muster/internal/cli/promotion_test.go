@@ -152,7 +152,6 @@ func TestOnlyADeployerCanDeclareAHotfixMerged(t *testing.T) {
 	e.git("switch", "-c", "hotfix", running)
 	e.edit("applications/web.yaml", "v1", "fixed")
 	e.commit("Fix")
-	e.expect(apply+" --hotfix Alpha --no-repair", exitUsage, "cannot be combined with --no-repair")
 	e.expectWhile(hosts.Settle, apply+" --hotfix Alpha", exitDone, "")
 
 	e.git("switch", "main")

@@ -43,6 +43,7 @@ func TestPromotingAgainRepairsExceptWithNoRepair(t *testing.T) {
 	e.expectWhile(hosts.Settle, "promote Alpha --yes --no-repair", exitTasksFailed, "failed on Alpha/h00")
 	hosts.ExpectWaves()
 
+	e.expect("promote Alpha --canary h01 --dry-run", exitDone, "keeps its own waves")
 	e.expectWhile(hosts.Settle, "promote Alpha --yes", exitDone, "2 changed, 0 failed")
 	hosts.ExpectWaves(1, 1)
 
@@ -53,6 +54,38 @@ func TestPromotingAgainRepairsExceptWithNoRepair(t *testing.T) {
 	e.ok("promote Alpha --yes --detach")
 	hosts.Settle()
 	hosts.ExpectFiles("h01", "hello v1 443", "hi v1 443", "hi v1 443")
+}
+
+func TestRefusedPromotionSaysHowToOnlyRepair(t *testing.T) {
+	t.Parallel()
+	e, hosts, _ := failedPromotion(t)
+	promotion := e.newestRevision()
+	e.edit("muster.yaml", "greeting: hi", "greeting: broken")
+	e.expectWhile(hosts.Settle, "apply "+e.folder, exitTasksFailed, "failed on Dev/h02")
+	e.expect("promote Alpha --yes --detach", exitConflict, "To only repair Alpha, pass --to "+promotion)
+	for range 2 {
+		e.expectWhile(hosts.Settle, "promote Alpha --yes --to "+promotion, exitDone, "")
+		hosts.ExpectFiles("h01", "hello v1 443", "hi v1 443")
+	}
+}
+
+func TestRepeatingAHotfixRetriesIt(t *testing.T) {
+	t.Parallel()
+	for _, flags := range []string{"", " --canary h00"} {
+		e, hosts, _ := stagedShop(t)
+		e.edit("applications/web.yaml", "v1", "fixed")
+		e.commit("Fix")
+		hotfix := "apply --hotfix Alpha " + e.folder + flags
+		hosts.Failing = []string{"h00"}
+		for range 2 {
+			e.expectWhile(hosts.Settle, hotfix, exitTasksFailed, "next: muster apply --hotfix Alpha")
+		}
+
+		hosts.Failing = nil
+		e.expectWhile(hosts.Settle, hotfix+" --no-repair", exitTasksFailed, "")
+		e.expectWhile(hosts.Settle, hotfix, exitDone, "0 failed")
+		hosts.ExpectFiles("h01", "hello v1 443", "hello fixed 443")
+	}
 }
 
 func TestEveryCommandPrintsTheSameIDForARollout(t *testing.T) {
