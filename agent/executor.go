@@ -550,7 +550,7 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 			return r, err
 		}
 
-		r.Changed = r.Changed || (r.Status == wire.StatusOK && ex.wasDoneByHand(ctx, s))
+		r.Changed = r.Changed || (r.Status == wire.StatusOK && (ex.a.hasLostHandler(s) || ex.wasDoneByHand(ctx, s)))
 		ex.recordTime(r, started)
 	}
 
@@ -724,6 +724,7 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 			Want:     want,
 			Content:  s.Content,
 			Origin:   s.Origin,
+			Notifies: s.Notifies,
 		}) {
 			w.idsChanged()
 		}

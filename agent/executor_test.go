@@ -149,6 +149,27 @@ func TestServiceRestartsIfItsFileWasChangedByHandFirst(t *testing.T) {
 	}
 }
 
+func TestNewHandlerRunsInPlaceOfOneThatIsDue(t *testing.T) {
+	t.Parallel()
+	s := newTestAgent(t)
+	s.start()
+
+	file := watched(apply("files", "/a", "1"))
+	file.Notifies = []string{"old"}
+	s.runOrder(s.order(1, file))
+
+	file.Notifies = []string{"new"}
+	handler := act("services", "nginx", "reload")
+	handler.Handles = "new"
+	handler.IfNotified = true
+	for number := 2; number <= 3; number++ {
+		s.runOrder(s.order(number, file, handler))
+		if n := s.services.actCount("reload nginx"); n != 1 {
+			t.Errorf("%d reloads after order %d, want 1", n, number)
+		}
+	}
+}
+
 func TestServiceRestartsWhenFileChanged(t *testing.T) {
 	t.Parallel()
 	service := func() wire.Step {

@@ -26,6 +26,15 @@ func notifiedBy(s step, r wire.StepResult) []string {
 	return nil
 }
 
+// hasLostHandler reports whether a step's resource no longer notifies a handler that is still due, as after the handler
+// or its application was replaced. The step then counts as a change, so that the new handlers run instead.
+func (a *Agent) hasLostHandler(s step) bool {
+	last, _ := a.store.get(s.Type, s.Resource)
+	return s.Verb == wire.VerbApply && s.Monitor != nil && slices.ContainsFunc(last.Notifies, func(key string) bool {
+		return !slices.Contains(s.Notifies, key) && a.isNotified(key)
+	})
+}
+
 // wasDoneByHand reports whether a step had nothing to do only because someone had made the same change before. It still
 // counts as a change, because the services may be running with the state that the agent applied last.
 func (ex *execution) wasDoneByHand(ctx context.Context, s step) bool {

@@ -24,6 +24,7 @@ type expectation struct {
 	Want     json.RawMessage `json:"want"`
 	Content  string          `json:"content,omitempty"` // digest of a file's content, which Want also has
 	Origin   wire.Origin     `json:"origin"`
+	Notifies []string        `json:"notifies,omitempty"` // of the step that applied it
 }
 
 // maxCachedCatalogs is how many catalogs are kept after their orders, as the same ones are often applied again.
@@ -176,7 +177,8 @@ func (s *store) put(x expectation) (isNew bool) {
 	}
 
 	old, ok := s.expected[x.Type][x.Resource]
-	if ok && string(old.Want) == string(x.Want) && old.Content == x.Content && old.Origin == x.Origin {
+	if ok && string(old.Want) == string(x.Want) && old.Content == x.Content && old.Origin == x.Origin &&
+		slices.Equal(old.Notifies, x.Notifies) {
 		return false
 	}
 
