@@ -161,10 +161,7 @@ func compareTriggers(a, b triggerID) int { return cmp.Compare(a.appID+a.name, b.
 
 // neededActions returns the actions of the handlers in a change by trigger, unless their notification never came.
 func neededActions(change *model.Change) map[triggerID][]*model.Task {
-	notified := notificationsOf(slices.DeleteFunc(slices.Clone(change.Tasks), func(task model.Task) bool {
-		return !task.Changed || task.Undone
-	}))
-
+	notified := map[string]bool{}
 	actions := map[triggerID][]*model.Task{}
 	for i := range change.Tasks {
 		task := &change.Tasks[i]
@@ -177,6 +174,12 @@ func neededActions(change *model.Change) map[triggerID][]*model.Task {
 			if id := (triggerID{task.AppID, name}); isNeeded && id.name != "_uninstall" {
 				actions[id] = append(actions[id], task)
 			}
+		}
+
+		// A handler can occur twice, and its first run then uses up the notification.
+		notified[task.Handles] = notified[task.Handles] && task.Status != model.TaskOK
+		for _, key := range task.Notifies {
+			notified[key] = notified[key] || (task.Changed && !task.Undone)
 		}
 	}
 

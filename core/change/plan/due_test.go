@@ -1,0 +1,27 @@
+package plan_test
+
+import (
+	"testing"
+
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func TestSkippedRepetitionOfAHandlerIsDueOnlyAfterAnotherChange(t *testing.T) {
+	file := model.Task{Status: model.TaskOK, Changed: true, Notifies: []string{"reload"}}
+	skipped := model.Task{
+		Status:     model.TaskError,
+		Handles:    "reload",
+		IfNotified: true,
+		Triggers:   []string{"file://conf"},
+	}
+
+	ran := skipped
+	ran.Status = model.TaskOK
+	ran.Changed = true
+	for want, tasks := range [][]model.Task{{file, ran, skipped}, {file, ran, file, skipped}} {
+		if due := plan.DueAfter(nil, &model.Change{Tasks: tasks}); len(due) != want {
+			t.Errorf("after %d tasks, %+v is due, want %d triggers", len(tasks), due, want)
+		}
+	}
+}
