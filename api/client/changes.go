@@ -36,19 +36,6 @@ func Pinned(host map[string]string) Option {
 	return func(*request) {}
 }
 
-// LastChange returns the number of a host's newest change, -1 if there is none.
-func (c *Client) LastChange(ctx context.Context, host map[string]string) (int, error) {
-	all, err := c.ListChanges(ctx, host["org"], host["env"], host["host"],
-		WithShowProcessed(true), WithLast(1), Pinned(host))
-
-	last := -1
-	for _, ch := range all.Items {
-		last = max(last, ch.OrderNum)
-	}
-
-	return last, err
-}
-
 // blockFor is how long the server may wait for something new before it responds.
 const blockFor = 30 * time.Second
 

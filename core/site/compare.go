@@ -294,6 +294,8 @@ func diffList(list string, current, o *Object) []Field {
 		f := Field{Name: list + "/" + name, list: list, item: name}
 		if list == "settings" {
 			localItem = withoutServerValues(localItem)
+		} else if localItem.Get("value") == archive.Mask { // the site keeps the stored default
+			serverItem = serverItems[name]
 		}
 
 		switch {

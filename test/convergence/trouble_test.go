@@ -160,7 +160,7 @@ func (h *history) cancelRollout() {
 	h.release(h.obstruct("trouble/handler"), "--batch", "1")
 
 	revision := h.lastRevision()
-	if revision.Number == last || revision.State != model.RevisionOpen {
+	if revision.Number == last || revision.State != model.RevisionOpen || h.undoesWithdrawn(revision.Rollout) {
 		return
 	}
 
@@ -174,10 +174,23 @@ func (h *history) revertRevision() {
 	last := h.lastRevision().Number
 	h.release(h.someEnvironment())
 
-	if number := h.lastRevision().Number; number > last {
-		h.send("revert", fmt.Sprint(number))
+	if revision := h.lastRevision(); revision.Number > last && !h.undoesWithdrawn(revision.Rollout) {
+		h.send("revert", fmt.Sprint(revision.Number))
 		h.noteWithdrawals()
 	}
+}
+
+// undoesWithdrawn reports whether a rollout has the commit that removed withdrawn edits from Git. Undoing that commit
+// too would bring them back, which Muster must refuse.
+func (h *history) undoesWithdrawn(rollout string) bool {
+	undone := h.config
+	for _, revision := range h.listRevisions() {
+		if revision.Rollout == rollout {
+			undone = undone.with(h.revisions[revision.Number].reversed())
+		}
+	}
+
+	return h.repeatsWithdrawn(undone)
 }
 
 // noteWithdrawals looks up which edits were just canceled or reverted. A rollout can have several revisions.

@@ -224,7 +224,7 @@ func (d *demo) lastChanges(ctx context.Context, node int) ([]int, error) {
 
 	var nums []int
 	for _, a := range d.agents {
-		n, err := c.LastChange(ctx, d.site.Params("host", a.Host))
+		n, err := d.site.LastChange(ctx, c, a.Host)
 		if err != nil {
 			return nil, err
 		}

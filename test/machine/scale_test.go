@@ -42,7 +42,7 @@ func TestThousandsOfResourcesSurviveKillsOfAgent(t *testing.T) {
 	var err error
 	h.api, err = h.site.Client(0)
 	h.must(err)
-	h.seen, err = h.api.LastChange(t.Context(), h.site.Params("host", host))
+	h.seen, err = h.site.LastChange(t.Context(), h.api, host)
 	h.must(err)
 	var names []string
 	for i := range h.apps {

@@ -321,6 +321,14 @@ func TestPromotionFollowsASiteThatCorrectsAValueOfStaging(t *testing.T) {
 	s.expectFile("web", "T1 v1 w2", s.machines...)
 }
 
+func TestFixNeedNotChangeTheCanary(t *testing.T) {
+	s := newShop(t)
+	s.failOnce(s.p2, apply(set(prod, "v", "v2")).with("canary=p1&batch=1"))
+	s.do(apply(set(s.p2.path(), "w", "w2")).with("canary=p1&batch=1"))
+	s.expectFile("web", "T1 v2 w2", s.p2)
+	s.expectFile("web", "T1 v2 w1", s.p1, s.p3)
+}
+
 func TestManualWorkaroundInStagingProvesNothing(t *testing.T) {
 	s := newStagedShop(t)
 	s.do(site(set(org, "v", bad)))

@@ -475,3 +475,14 @@ func (s *Site) WaitChanges(
 	})
 	return list.Items, err
 }
+
+// LastChange returns the number of a host's newest change, or -1 if there is none.
+func (s *Site) LastChange(ctx context.Context, c *client.Client, host string) (int, error) {
+	list, err := c.ListChanges(ctx, s.Org, s.Env, host, client.WithShowProcessed(true), client.WithLast(1))
+	last := -1
+	for _, change := range list.Items {
+		last = max(last, change.OrderNum)
+	}
+
+	return last, err
+}

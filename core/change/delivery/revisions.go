@@ -252,7 +252,16 @@ func (w *write) hold(
 	}
 
 	if len(hosts) > 0 && waves.Canary != "" && !slices.Contains(hosts, waves.Canary) {
-		return errCanaryUnaffected()
+		// A correction often repeats the flags of the command that has failed, but needs to reach fewer hosts.
+		hasCanary := func(earlier *model.UnreleasedRow) bool {
+			_, ok := state.Get[model.RolloutHostRow](tx.Before(), model.RolloutHostKey(earlier.Key(), waves.Canary))
+			return ok
+		}
+		if !slices.ContainsFunc(state.List[model.UnreleasedRow](tx.Before(), model.ObjectsOf(ro.OrgID)), hasCanary) {
+			return errCanaryUnaffected()
+		}
+
+		waves.Canary = hosts[0]
 	}
 
 	MarkPaced(tx, ro, hosts)

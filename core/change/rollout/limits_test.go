@@ -78,7 +78,7 @@ func TestTurnOfADestructionEndsWithTheAnswerOfThePlatform(t *testing.T) {
 	s.Expect(id, "running", counts{Running: 1, Pending: 1})
 	answer(provisioning.DriverResult{Error: "the disk is busy"})
 	s.Expect(id, "stopped", counts{Failed: 1, Pending: 1})
-	s.ExpectJSON(s.Viewer().Progress(s.Rollout(id)), "still on the platform: the disk is busy")
+	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(id), model.RolloutFailed), "still on the platform: the disk is busy")
 	s.Expect(control(s, id, rollout.VerbRetry), "running", counts{Running: 1, Pending: 1})
 	answer(provisioning.DriverResult{})
 	answer(provisioning.DriverResult{})

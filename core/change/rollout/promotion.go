@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/document"
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -146,7 +147,12 @@ func (s status) hasPassedLater(
 			(isUnreleased && slices.Contains(revision.PositionOf(r, row.HostID), correction.ID))
 	}
 
-	return s.isObsolete(r, row) && len(repairsOf(r, row)) > 0 && !slices.ContainsFunc(correctionsOf(r, row), staysBehind)
+	// A failed handler also stops counting without a repair, once its application is gone.
+	// A dismissed change, which is deleted, proves nothing.
+	isMoot := row.Reason == "" && !s.Waves.Verifies() && len(agents.ChangesOf(r, row)) > 0 &&
+		countLaterChanges(r, row) <= maxLaterChanges && !hasFailures(r, row.HostID)
+	isRepaired := s.isObsolete(r, row) && len(repairsOf(r, row)) > 0
+	return (isMoot || isRepaired) && !slices.ContainsFunc(correctionsOf(r, row), staysBehind)
 }
 
 // ReturnTo restores the state that a track had released at a time, and returns the rollout that delivers it. It cancels

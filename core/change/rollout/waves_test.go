@@ -53,7 +53,7 @@ func TestWavesOfADeferredPlanStopAtTheLimit(t *testing.T) {
 	s.ExpectWaves(1, 7, 7)
 	v := s.Viewer()
 	ro := s.Rollout(id)
-	s.ExpectJSON(v.Progress(ro), `"errors":[{"error":"nginx does not start","hosts":2}]`)
+	s.ExpectJSON(v.Hosts(ro, model.RolloutFailed), `"error":"nginx does not start"`)
 	s.ExpectJSON(v.Hosts(ro, model.RolloutFailed), `"step":"2 of 2: Restart service nginx (web)"`)
 	s.ExpectJSON(s.HostDoc(s.IDs["h60"]), "is stopped")
 	s.Refused(model.Conflict, "you can resume", s.Control(id, rollout.VerbPause))

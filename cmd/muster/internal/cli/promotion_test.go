@@ -189,7 +189,7 @@ func TestHotfixDoesNotClaimToHaveRotatedASecret(t *testing.T) {
 	e.expect(hotfix, exitConflict, "setting word of")
 }
 
-func TestHotfixThatRevertsACanceledOneNamesItsCanary(t *testing.T) {
+func TestHotfixThatRevertsACanceledOneRepairsItsCanary(t *testing.T) {
 	t.Parallel()
 	e, hosts, _ := stagedShop(t)
 	hotfix := "apply " + e.folder + " --hotfix Alpha --detach"
@@ -197,15 +197,15 @@ func TestHotfixThatRevertsACanceledOneNamesItsCanary(t *testing.T) {
 	e.commit("Break the greeting")
 	e.ok(hotfix + " --canary h00")
 	hosts.Settle()
-	canceled := e.newestRevision()
 	e.ok("rollout cancel --detach")
 
 	e.edit("muster.yaml", "broken", "hello")
 	e.commit("Restore the greeting")
-	e.expectWhile(hosts.Settle, strings.TrimSuffix(hotfix, " --detach"), exitTasksFailed,
+	e.expectWhile(hosts.Settle, strings.TrimSuffix(hotfix, " --detach")+" --no-repair", exitTasksFailed,
 		"is still on Alpha/h00; next: muster revert "+e.newestRollout())
-	e.ok("revert --yes " + canceled + " --detach")
+	e.ok(hotfix)
 	hosts.Settle()
+	hosts.ExpectFiles("h00", "hello v1 443", "broken v1 443", "hello v1 443")
 	e.expect(hotfix, exitDone, "Alpha has this hotfix already")
 }
 
