@@ -639,7 +639,9 @@ func (o *oracle) observeSelection(id string) {
 	s := o.selections[id]
 	for _, h := range o.rolloutHosts(id) {
 		m := o.machine(h.Host)
-		if s.started != nil && hasStarted(h.State) && !s.started[h.Host] {
+
+		// A repair plans its change in the turn, and the host shows as pending until that is sent.
+		if s.started != nil && (hasStarted(h.State) || len(h.Changes) > 0) && !s.started[h.Host] {
 			s.started[h.Host] = true
 			o.checkRepair(m)
 		}

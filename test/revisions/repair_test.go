@@ -329,6 +329,42 @@ func TestFixNeedNotChangeTheCanary(t *testing.T) {
 	s.expectFile("web", "T1 v2 w1", s.p1, s.p3)
 }
 
+// inBothOrders runs a test with web as the application that fails, and again with motd, so that one runs first.
+func inBothOrders(t *testing.T, test func(s *shop, failing, other string)) {
+	t.Helper()
+	for failing, other := range map[string]string{"web": "motd", "motd": "web"} {
+		t.Run(failing, func(t *testing.T) { test(newShop(t), failing, other) })
+	}
+}
+
+func TestHandlerFollowsItsFileInTheRetryOfTwoChanges(t *testing.T) {
+	inBothOrders(t, func(s *shop, failing, other string) {
+		s.p1.unwritable = fileOf(failing)
+		s.do(apply(setTemplate(failing, "F2"), setTemplate(other, "O2")))
+		s.tamper(s.p1, failing, "edited")
+		s.do(request{"PUT", s.p1.path() + "/drift/_reapply", nil})
+		s.p1.unwritable = ""
+		s.do(apply())
+		s.expectFile(other, "O2", s.p1)
+		s.expectRuns(s.p1, "reload-"+other, 1)
+	})
+}
+
+func TestRetryStillRemovesAFileAfterAnotherApplicationWasCorrected(t *testing.T) {
+	inBothOrders(t, func(s *shop, failing, other string) {
+		moveFile := func(app, path string) request {
+			return request{"PUT", org + "/applications/" + app + "/files/conf", object{"path": path}}
+		}
+
+		s.p1.unwritable = "/blocked"
+		s.do(apply(moveFile(failing, "/blocked"), moveFile(other, "/moved")))
+		s.do(apply(moveFile(failing, "/free")))
+		if _, stays := s.p1.files[fileOf(other)]; stays || len(s.p1.files) != 2 {
+			s.t.Errorf("p1 has the files %v, want /free and /moved", s.p1.files)
+		}
+	})
+}
+
 func TestManualWorkaroundInStagingProvesNothing(t *testing.T) {
 	s := newStagedShop(t)
 	s.do(site(set(org, "v", bad)))

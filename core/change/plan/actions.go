@@ -233,19 +233,27 @@ func hasUnconditional(tasks []model.Task, action *model.Task) bool {
 
 // retryFilter decides which tasks of a change a retry omits.
 type retryFilter struct {
-	declared        map[resourceKey]int  // resources that the host's applications declare now
-	obsolete        map[resourceKey]bool // see listObsolete
-	retained        map[resourceKey]bool // resources of applications that cannot be expanded
-	resolved        map[string]bool      // see resolvedScripts
+	declared        map[resourceKey]int         // resources that the host's applications declare now
+	obsolete        map[resourceKey]*model.Task // see listObsolete
+	edited          map[string]bool             // IDs of the applications that had those
+	retained        map[resourceKey]bool        // resources of applications that cannot be expanded
+	resolved        map[string]bool             // see resolvedScripts
 	applied         map[resourceKey]*model.Task
 	skipInterrupted bool
 }
 
 func newRetryFilter(r revision.View, hostID string, old *model.Change, skipInterrupted bool) retryFilter {
 	_, declared := declarations(r, hostID, "")
+	obsolete := listObsolete(old, declared)
+	edited := map[string]bool{}
+	for _, task := range obsolete {
+		edited[task.AppID] = true
+	}
+
 	return retryFilter{
 		declared:        declared,
-		obsolete:        listObsolete(old, declared),
+		obsolete:        obsolete,
+		edited:          edited,
 		retained:        resourcesOfFailedApps(r, hostID, ""),
 		resolved:        resolvedScripts(r, old),
 		applied:         appliedTo(r, hostID),
@@ -256,7 +264,7 @@ func newRetryFilter(r revision.View, hostID string, old *model.Change, skipInter
 // skips reports whether the retry omits a task. isUnfinished is set if it must be repeated even if it succeeded.
 func (f retryFilter) skips(t *model.Task, isUnfinished bool) bool {
 	// An obsolete resource may have been the successor of a dropped one. The later edit releases the dropped one.
-	if f.obsolete[keyOfTask(t)] || (len(f.obsolete) > 0 && t.Dropped) {
+	if f.obsolete[keyOfTask(t)] != nil || (f.edited[t.AppID] && t.Dropped) {
 		return true
 	}
 
@@ -294,14 +302,14 @@ func renumberRestarts(restart []int, renumbered map[int]int, old *model.Change) 
 	return nums, changed
 }
 
-// listObsolete returns the resources that a change failed to apply and that are no longer declared.
-func listObsolete(old *model.Change, declared map[resourceKey]int) map[resourceKey]bool {
-	obsolete := map[resourceKey]bool{}
+// listObsolete returns the tasks of the resources that a change failed to apply and that are no longer declared.
+func listObsolete(old *model.Change, declared map[resourceKey]int) map[resourceKey]*model.Task {
+	obsolete := map[resourceKey]*model.Task{}
 	for i := range old.Tasks {
 		t := &old.Tasks[i]
 		if _, ok := declared[sharedKey(t.Type, t.Resource)]; !ok && t.Verb == VerbApply &&
 			t.Monitor != nil && t.Status != model.TaskOK {
-			obsolete[keyOfTask(t)] = true
+			obsolete[keyOfTask(t)] = t
 		} else if t.Verb == VerbRelease { // an _uninstall handler writes it, and the change then releases it
 			delete(obsolete, keyOfTask(t))
 		}

@@ -128,7 +128,16 @@ func (t *Transition) addRetry(parts []part, appID string, rest Draft, isPlanned 
 
 	parts[i].advanceRetried(planned, rest)
 	done = doneKeys(parts[i].Tasks)
-	parts[i].append(older, func(task *model.Task) bool { return !done[doneKey(task)] })
+	isNew := func(num int) bool { return !done[doneKey(&older.Tasks[num])] }
+	notified := notificationsOf(slices.DeleteFunc(slices.Clone(older.Tasks), func(task model.Task) bool {
+		return done[doneKey(&task)]
+	}))
+
+	// A handler or service that the newer change has too must still follow the older files.
+	parts[i].append(older, func(task *model.Task) bool {
+		return !done[doneKey(task)] || notified[task.Handles] || slices.ContainsFunc(task.Restart, isNew)
+	})
+
 	return slices.DeleteFunc(parts, func(p part) bool { return len(p.Tasks) == 0 })
 }
 
