@@ -73,7 +73,9 @@ func (p pacer) awaitsWindow(row *model.RolloutHostRow) bool {
 // agent has yet to connect.
 func isAway(r state.Reader, row *model.RolloutHostRow) bool {
 	if first := agents.FirstOpen(r, row.HostID); first != nil {
-		if order, sent := state.Get[model.Order](r, first.Order); sent && order.Answered {
+		// A risky change can cut the agent off before it has answered.
+		order, sent := state.Get[model.Order](r, first.Order)
+		if sent && (order.Answered || lookup.RiskyTimeout(r, first) > 0) {
 			return false
 		}
 	}
