@@ -67,12 +67,13 @@ func (c *Comparison) planOwnership(local, server *Tree) {
 	if len(conflicts) > 0 && !c.request.TakeOver {
 		c.Refusal = model.Errorf(model.Conflict,
 			"%s; nothing was done: remove these from site %s, or pass --take-over to make it their owner",
-			someOf(conflicts), c.request.Site)
+			model.SomeNames(conflicts), c.request.Site)
 	}
 
 	if len(c.unclaimed) > 0 && c.org.Grants.At("", "").Has(model.PermEdit) {
 		c.warn("the site does not become the owner of %s, because that requires permission to change them, and to deploy "+
-			"where they apply: ask someone who has it to apply the site once", someOf(slices.Sorted(maps.Values(c.unclaimed))))
+			"where they apply: ask someone who has it to apply the site once",
+			model.SomeNames(slices.Sorted(maps.Values(c.unclaimed))))
 	}
 
 	last := c.record.LastApply

@@ -5,7 +5,6 @@ import (
 	"path"
 	"reflect"
 	"slices"
-	"strings"
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/sites"
@@ -162,22 +161,12 @@ func (c *Comparison) refuseMissingSecrets(objects []*Object, onServer map[string
 	if len(missing) > 0 {
 		c.Refusal = model.Errorf(model.Conflict,
 			"the site has masked secrets whose values the server does not provide: %s; nothing was done: write the values "+
-				"into the site, set them with muster secret set, or remove them", someOf(missing))
+				"into the site, set them with muster secret set, or remove them", model.SomeNames(missing))
 	}
 }
 
 func (c *Comparison) warn(format string, args ...any) {
 	c.result.Warnings = append(c.result.Warnings, fmt.Sprintf(format, args...))
-}
-
-// someOf joins the first items of a list for a message.
-func someOf(all []string) string {
-	const named = 5
-	if len(all) <= named {
-		return strings.Join(all, ", ")
-	}
-
-	return fmt.Sprintf("%s, and %d more", someOf(all[:named]), len(all)-named)
 }
 
 // generatedSettings returns the paths of the settings that a site declares with generate.

@@ -365,6 +365,29 @@ func TestRetryStillRemovesAFileAfterAnotherApplicationWasCorrected(t *testing.T)
 	})
 }
 
+func TestRetryWritesNoOldContentOfARenamedOrReplacedApplication(t *testing.T) {
+	for _, isReplaced := range []bool{false, true} {
+		t.Run(fmt.Sprint(isReplaced), func(t *testing.T) {
+			s := newShop(t)
+			s.p1.unwritable = fileOf("motd")
+			s.do(apply(setTemplate("motd", "M2"), setTemplate("web", "skipped")))
+			if isReplaced {
+				successor := application("web")
+				successor["name"] = "www"
+				s.do(site(createApplication(successor), updateRole("web", webSelector, "www")))
+			} else {
+				s.do(request{"PUT", org + "/applications/web", object{"name": "www"}})
+			}
+
+			s.do(setTemplate("www", "T3"))
+			s.p1.unwritable = ""
+			s.do(apply())
+			s.expectFile("motd", "M2", s.p1)
+			s.expectFile("web", "T3", s.p1)
+		})
+	}
+}
+
 func TestManualWorkaroundInStagingProvesNothing(t *testing.T) {
 	s := newStagedShop(t)
 	s.do(site(set(org, "v", bad)))

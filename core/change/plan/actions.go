@@ -1,12 +1,14 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/resourcetype"
@@ -239,6 +241,7 @@ type retryFilter struct {
 	retained        map[resourceKey]bool        // resources of applications that cannot be expanded
 	resolved        map[string]bool             // see resolvedScripts
 	applied         map[resourceKey]*model.Task
+	isSuperseded    func(*model.Task) bool
 	skipInterrupted bool
 }
 
@@ -257,6 +260,7 @@ func newRetryFilter(r revision.View, hostID string, old *model.Change, skipInter
 		retained:        resourcesOfFailedApps(r, hostID, ""),
 		resolved:        resolvedScripts(r, old),
 		applied:         appliedTo(r, hostID),
+		isSuperseded:    supersededIn(r, old),
 		skipInterrupted: skipInterrupted,
 	}
 }
@@ -273,7 +277,7 @@ func (f retryFilter) skips(t *model.Task, isUnfinished bool) bool {
 		return !declared
 	}
 
-	if t.Status == model.TaskOK || f.resolved[doneKey(t)] || (f.skipInterrupted && t.Interrupted) {
+	if t.Status == model.TaskOK || f.resolved[doneKey(t)] || f.isSuperseded(t) || (f.skipInterrupted && t.Interrupted) {
 		return true
 	}
 
@@ -286,6 +290,20 @@ func (f retryFilter) skips(t *model.Task, isUnfinished bool) bool {
 	}
 
 	return t.Verb == VerbRelease && (declared || f.retained[key])
+}
+
+// supersededIn returns a function that reports whether a later change has applied the resource of a failed task, or has
+// tried to for another application. Repeating the task could bring back an older state. A service is repeated anyway,
+// because it has to follow its files.
+func supersededIn(r state.Reader, old *model.Change) func(*model.Task) bool {
+	failures := HostFailures(r, old.HostID)
+	isUnresolved := FailedChangeIDs(r, old.HostID)[old.ID]
+	return func(t *model.Task) bool {
+		resource, action := Subject(t)
+		last, isFailing := failures[[2]string{resource, action}]
+		return isUnresolved && t.Status == model.TaskError && t.Verb == VerbApply && t.Monitor != nil && !t.Once &&
+			len(t.Restart) == 0 && (!isFailing || (last.Change != old.ID && last.AppID != t.AppID))
+	}
 }
 
 // renumberRestarts translates the Restart list of a task from the numbers in change old to the numbers in its retry.
@@ -393,7 +411,8 @@ func replan(
 		return nil, nil, false
 	}
 
-	installed, app, err := Installed(r, host.OrgID, host.ID, task.Origin.Application)
+	name := cmp.Or(lookup.ApplicationName(r, task.AppID), task.Origin.Application) // it may have been renamed
+	installed, app, err := Installed(r, host.OrgID, host.ID, name)
 	if err != nil {
 		return nil, nil, false
 	}

@@ -173,18 +173,9 @@ func (p *planner) failedTasks() (out []*model.Task) {
 		return nil
 	}
 
-	machine, ok := state.Get[model.MachineRow](p.r, p.host.ID)
-	if !ok {
-		return nil
-	}
-
 	// A failure is unresolved until a later change applies the same resource or retries it.
-	failures := Failures(p.r, machine)
-	unresolved := map[string]bool{}
-	for _, f := range failures {
-		unresolved[f.Change] = true
-	}
-
+	failures := HostFailures(p.r, p.host.ID)
+	unresolved := FailedChangeIDs(p.r, p.host.ID)
 	for _, change := range changes {
 		if change.Canceled || !unresolved[change.ID] {
 			continue

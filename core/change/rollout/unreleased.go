@@ -213,7 +213,4 @@ func (w World) orderTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 	return err
 }
 
-func hasFailures(r state.Reader, hostID string) bool {
-	machine, ok := state.Get[model.MachineRow](r, hostID)
-	return ok && len(plan.Failures(r, machine)) > 0
-}
+func hasFailures(r state.Reader, hostID string) bool { return len(plan.HostFailures(r, hostID)) > 0 }
