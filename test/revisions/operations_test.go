@@ -821,7 +821,9 @@ func (o *oracle) unblockRollouts(mayRetry bool) (found bool) {
 			continue
 		}
 
-		if !mayRetry || !slices.Contains(open.Actions, verb) {
+		// Resuming can't end a rollout that has only failed hosts.
+		needsRetry := open.Counts.Succeeded+open.Counts.Pending == 0
+		if (!mayRetry && !needsRetry) || !slices.Contains(open.Actions, verb) {
 			verb = "resume"
 		}
 

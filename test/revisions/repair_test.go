@@ -388,6 +388,17 @@ func TestRetryWritesNoOldContentOfARenamedOrReplacedApplication(t *testing.T) {
 	}
 }
 
+func TestCanceledValueIsWithdrawnBeforeAnotherRolloutIsRetried(t *testing.T) {
+	s := newShop(t)
+	canceled := s.do(site(set(prod, "v", bad)).with("canary=p1"))
+	stopped := s.do(site(setTemplate("web", "T2 ${v}")).with("canary=p1"))
+	s.do(control(canceled, "cancel"))
+	s.expectState(stopped, model.RolloutStopped)
+
+	s.do(apply())
+	s.expectFile("web", "T2 v1", s.machines...)
+}
+
 func TestManualWorkaroundInStagingProvesNothing(t *testing.T) {
 	s := newStagedShop(t)
 	s.do(site(set(org, "v", bad)))

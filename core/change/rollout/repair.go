@@ -30,6 +30,8 @@ type hostRepair struct {
 	Drift    []string `json:"drift,omitempty"`    // keys of rows
 }
 
+func (h hostRepair) withdraws() bool { return len(h.Canceled) > 0 }
+
 func (h hostRepair) hasDrift(drift *model.DriftRow) bool {
 	return slices.Contains(h.Drift, drift.Key())
 }
@@ -65,7 +67,12 @@ func (p *Repairs) Start(tx *state.Tx, waves model.Waves) (started []*model.Rollo
 			return nil, err
 		}
 
-		started = append(started, ro)
+		// A canceled value may be the reason why a host has failed in another rollout.
+		if slices.ContainsFunc(slices.Collect(maps.Values(p.work)), hostRepair.withdraws) {
+			started = slices.Insert(started, 0, ro)
+		} else {
+			started = append(started, ro)
+		}
 	}
 
 	for _, ro := range started {
@@ -145,7 +152,7 @@ func repairHost(tx *state.Tx, ro *model.RolloutRow, host *model.HostRow) error {
 	}
 
 	work := workOf(tx, ro, host.ID)
-	if len(work.Canceled) > 0 {
+	if work.withdraws() {
 		if err := delivery.Withdraw(tx, host, work.Canceled, work.Failed); err != nil {
 			return err
 		}
