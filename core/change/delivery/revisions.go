@@ -224,6 +224,14 @@ func describeUnreleased(r state.Reader, u *model.UnreleasedRow) string {
 	return "rollout " + u.Rollout + " (revision " + strings.Join(numbers, ", ") + ")"
 }
 
+func isInStoppedRollout(r state.Reader, orgID, hostID string) bool {
+	active := state.List[model.RolloutRow](r, model.ActiveRolloutsOf(orgID))
+	return slices.ContainsFunc(active, func(ro *model.RolloutRow) bool {
+		_, ok := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(ro.Key(), hostID))
+		return ok && ro.Halt == model.RolloutStopped
+	})
+}
+
 // errNothingToHold means that a revision can be released in its own commit.
 var errNothingToHold = errors.New("the revision needs no waves")
 
@@ -251,17 +259,11 @@ func (w *write) hold(
 		return err
 	}
 
-	if len(hosts) > 0 && waves.Canary != "" && !slices.Contains(hosts, waves.Canary) {
-		// A correction often repeats the flags of the command that has failed, but needs to reach fewer hosts.
-		hasCanary := func(earlier *model.UnreleasedRow) bool {
-			_, ok := state.Get[model.RolloutHostRow](tx.Before(), model.RolloutHostKey(earlier.Key(), waves.Canary))
-			return ok
-		}
-		if !slices.ContainsFunc(state.List[model.UnreleasedRow](tx.Before(), model.ObjectsOf(ro.OrgID)), hasCanary) {
-			return errCanaryUnaffected()
-		}
-
-		waves.Canary = hosts[0]
+	// A correction often repeats the flags of the command that has failed, but needs to reach fewer hosts. Another host
+	// then stands in for the canary.
+	if len(hosts) > 0 && waves.Canary != "" && !slices.Contains(hosts, waves.Canary) &&
+		!isInStoppedRollout(tx.Before(), ro.OrgID, waves.Canary) {
+		return errCanaryUnaffected()
 	}
 
 	MarkPaced(tx, ro, hosts)
