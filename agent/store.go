@@ -177,8 +177,8 @@ func (s *store) put(x expectation) (isNew bool) {
 	}
 
 	old, ok := s.expected[x.Type][x.Resource]
-	if ok && string(old.Want) == string(x.Want) && old.Content == x.Content && old.Origin == x.Origin &&
-		slices.Equal(old.Notifies, x.Notifies) {
+	isSameState := string(old.Want) == string(x.Want) && old.Content == x.Content
+	if ok && isSameState && old.Origin == x.Origin && slices.Equal(old.Notifies, x.Notifies) {
 		return false
 	}
 

@@ -277,7 +277,8 @@ func (f retryFilter) skips(t *model.Task, isUnfinished bool) bool {
 		return !declared
 	}
 
-	if t.Status == model.TaskOK || f.resolved[doneKey(t)] || f.isSuperseded(t) || (f.skipInterrupted && t.Interrupted) {
+	isDone := t.Status == model.TaskOK || f.resolved[doneKey(t)] || f.isSuperseded(t)
+	if isDone || (f.skipInterrupted && t.Interrupted) {
 		return true
 	}
 
@@ -301,8 +302,9 @@ func supersededIn(r state.Reader, old *model.Change) func(*model.Task) bool {
 	return func(t *model.Task) bool {
 		resource, action := Subject(t)
 		last, isFailing := failures[[2]string{resource, action}]
-		return isUnresolved && t.Status == model.TaskError && t.Verb == VerbApply && t.Monitor != nil && !t.Once &&
-			len(t.Restart) == 0 && (!isFailing || (last.Change != old.ID && last.AppID != t.AppID))
+		onlyApplies := t.Verb == VerbApply && t.Monitor != nil && !t.Once && len(t.Restart) == 0
+		isTakenOver := !isFailing || (last.Change != old.ID && last.AppID != t.AppID)
+		return isUnresolved && t.Status == model.TaskError && onlyApplies && isTakenOver
 	}
 }
 

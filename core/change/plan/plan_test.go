@@ -455,15 +455,11 @@ func TestRetry(t *testing.T) {
 		})
 	}
 
+	// The upload has already applied the other resources.
 	retry(true)
-	const want = "apply files /b, apply files /run.sh, apply services on restart[0 1], act services on restart, apply services off"
-	if got := w.Steps(h); got != want {
-		t.Errorf("got\n%s\nwant\n%s", got, want)
-	}
-
-	got, _ := state.Content(w.DB.Local(), w.Org, w.Change(h).Tasks[0].Content)
-	if string(got) != "now there" {
-		t.Errorf("content %q", got)
+	const rest = "apply services on, act services on restart"
+	if got := w.Steps(h); got != rest {
+		t.Errorf("got\n%s\nwant\n%s", got, rest)
 	}
 
 	w.Finish(h)
@@ -472,6 +468,11 @@ func TestRetry(t *testing.T) {
 	}
 
 	retry(false)
+	if got, _ := state.Content(w.DB.Local(), w.Org, w.Change(h).Tasks[0].Content); string(got) != "now there" {
+		t.Errorf("content %q", got)
+	}
+
+	const want = "apply files /b, apply files /run.sh, apply services on restart[0 1], act services on restart, apply services off"
 	if got := w.Steps(h); got != want+", act executables /run.sh run" {
 		t.Errorf("with the interrupted task: %s", got)
 	}

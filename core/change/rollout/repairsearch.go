@@ -55,7 +55,8 @@ type Repairs struct {
 func FindRepairs(v Viewer, req RepairRequest) Repairs {
 	p := Repairs{RepairRequest: req, Viewer: v, work: map[string]hostRepair{}, retrying: map[string]bool{}}
 	for _, ro := range mayBeOpen(v.State, v.OrgID) {
-		if req.Edits == nil && req.Canary != "" && req.Canary != ro.Waves.Canary && ro.Unreleased && p.isOwn(ro) {
+		hasOtherCanary := req.Canary != "" && req.Canary != ro.Waves.Canary
+		if req.Edits == nil && hasOtherCanary && ro.Unreleased && p.isOwn(ro) {
 			p.Warnings = append(p.Warnings, "rollout "+ro.ID+" is still open and keeps its own waves, so --canary doesn't "+
 				"apply to it: see muster rollout show "+ro.ID)
 		}
