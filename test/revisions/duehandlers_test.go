@@ -125,6 +125,18 @@ func TestInterruptedCanaryDoesNotPassWithoutADecision(t *testing.T) {
 	s.expectStatus(s.p1, model.InSync)
 }
 
+func TestRevertPassesAnInterruptedScriptOnlyIfItUndoesTheCause(t *testing.T) {
+	s := newShop(t)
+	s.do(site(motdWith("x", interrupted), set(org, "x", "x1")).with("batch=1"))
+	revertCause := s.lastRevert()
+	s.do(setTemplate("motd", "M2"))
+	s.expectState(s.do(s.lastRevert()), model.RolloutStopped)
+	s.expectUntouched(s.p2)
+
+	s.expectState(s.do(revertCause), model.RolloutSucceeded)
+	s.expectUntouched(s.p2)
+}
+
 func TestQueuedReapplyNotifiesARenamedHandler(t *testing.T) {
 	s := newShop(t)
 	s.do(motdWith("file://conf", "old"))

@@ -270,6 +270,16 @@ func TestFailedDatabaseStopsARolloutThatToleratesFailures(t *testing.T) {
 	s.expectUntouched(a1, a2)
 }
 
+func TestRetryEndsWhenTheDatabaseFailsAgain(t *testing.T) {
+	s, a1, a2, _ := newStack(t)
+	id := s.do(site(setTemplate("db", bad), setTemplate("app", bad)).with("batch=1"))
+	s.do(control(id, "resume"))
+	s.forget()
+	s.do(control(id, "retry"))
+	s.expectState(id, model.RolloutStopped)
+	s.expectUntouched(a1, a2)
+}
+
 func TestCorrectionReachesTheDatabaseBeforeTheFailedHostIsRetried(t *testing.T) {
 	s, _, _, _ := newStack(t)
 	s.expectState(s.do(site(setTemplate("db", "D2"), setTemplate("app", bad)).with("batch=1")), model.RolloutStopped)

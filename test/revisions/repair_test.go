@@ -433,6 +433,25 @@ func TestApplyLeavesAFailureToThePromotionThatMayCorrectIt(t *testing.T) {
 	}
 }
 
+func TestPromotionAnswersForTheFailureThatAnApplyHasLeftToIt(t *testing.T) {
+	for _, waves := range []string{"batch=all", "batch=1"} {
+		t.Run(waves, func(t *testing.T) {
+			s := newStagedShop(t)
+			s.do(apply(set(prod, "v", bad)).with(waves))
+			s.do(apply(set(prod, "v", bad), setTemplate("motd", "M2")))
+			notes := get[model.Outcome](s.cluster, org+"/outcome?site=shop").Notes
+			if !strings.Contains(fmt.Sprint(notes), "failed (see muster promote Prod)") {
+				t.Errorf("the apply has the notes %q, want the failure in Prod", notes)
+			}
+
+			s.do(promote(prod))
+			if got := get[model.Outcome](s.cluster, org+"/outcome?environment=Prod"); got.State != model.OutcomeFailed {
+				t.Errorf("the outcome of the promotion is %+v, want a failure", got)
+			}
+		})
+	}
+}
+
 func TestApplyRepeatsNeitherAnInterruptedScriptNorAMigration(t *testing.T) {
 	for reason, edit := range map[string]request{
 		"--skip-interrupted": motdWith("x", interrupted),

@@ -148,6 +148,11 @@ func (q *sequence) waitOf(row *model.RolloutHostRow) wait {
 
 func (q *sequence) isWaiting(row *model.RolloutHostRow) bool { return q.waitOf(row).reason != "" }
 
+// hasFailed reports whether a wait is for a failed host that is not going to be retried.
+func (q *sequence) hasFailed(w wait) bool {
+	return w.host != nil && q.stateOf(w.host) == model.RolloutFailed
+}
+
 // waitOfGroup returns what the hosts of a group wait for. If there are several things, a failed host takes precedence,
 // and then anything that ends by itself.
 func (q *sequence) waitOfGroup(g *group) wait {
@@ -161,8 +166,7 @@ func (q *sequence) waitOfGroup(g *group) wait {
 	}
 
 	waits = append(waits, q.waitsForNeeds(g)...)
-	hasFailed := func(w wait) bool { return w.host != nil && q.stateOf(w.host) == model.RolloutFailed }
-	for _, isBest := range []func(wait) bool{hasFailed, func(w wait) bool { return !w.isStuck }} {
+	for _, isBest := range []func(wait) bool{q.hasFailed, func(w wait) bool { return !w.isStuck }} {
 		if i := slices.IndexFunc(waits, isBest); i >= 0 {
 			return waits[i]
 		}
@@ -250,7 +254,7 @@ func (q *sequence) stuckRole() string {
 // failedRole returns the name of a role whose failed host other hosts wait for, or "".
 func (q *sequence) failedRole() string {
 	for _, row := range q.in(model.RolloutPending) {
-		if w := q.waitOf(row); w.host != nil && q.stateOf(w.host) == model.RolloutFailed {
+		if w := q.waitOf(row); q.hasFailed(w) {
 			return w.role
 		}
 	}

@@ -162,6 +162,10 @@ func (w World) nextWave(r state.Reader, s status) step {
 		return step{rollout: &ro, rows: broken, each: s.failLate}
 	}
 
+	if rows := s.retriesBehindFailure(r); len(rows) > 0 {
+		return step{rollout: &ro, rows: rows, each: w.withdraw}
+	}
+
 	if next := s.stopOrContinue(r, stopReason); next.rollout != nil {
 		return next
 	}
@@ -265,6 +269,17 @@ func (s status) retriesNow(r state.Reader, row *model.RolloutHostRow) bool {
 	return s.retries(row) && s.waitReason(r, row) == ""
 }
 
+// retriesBehindFailure returns the hosts whose retry can never begin, because a host that they follow has failed again.
+func (s status) retriesBehindFailure(r state.Reader) []*model.RolloutHostRow {
+	retries := s.where(s.retries)
+	if len(retries) == 0 {
+		return nil
+	}
+
+	order := s.sequence(r, retries)
+	return slices.DeleteFunc(retries, func(row *model.RolloutHostRow) bool { return !order.hasFailed(order.waitOf(row)) })
+}
+
 // needsCanary reports whether the next host must go alone, as the canary. Another host stands in for a canary that had
 // nothing to do. A host that is failing the rollout's revisions goes before the canary without taking its place.
 func (s status) needsCanary(next *model.RolloutHostRow) bool {
@@ -302,11 +317,25 @@ func endOfRepairWatch(broken []*model.RolloutHostRow) (until time.Time) {
 
 // lateFailureReason returns why a host has not passed the rollout although its work has succeeded, or "".
 func (s status) lateFailureReason(r state.Reader, row *model.RolloutHostRow) string {
-	if row.Failing != model.FailingThis || s.Reverts {
+	if row.Failing != model.FailingThis || s.undoesFailures(r, row) {
 		return brokenServiceReason(r, row)
 	}
 
 	return cmp.Or(brokenServiceReason(r, row), plan.HostDecisionReason(r, row.HostID))
+}
+
+// undoesFailures reports whether a rollout reverts every edit that a host has failed in a replaced rollout. Such a
+// revert must not wait for a decision about a script. Any other may take the cause to the remaining hosts.
+func (s status) undoesFailures(r state.Reader, row *model.RolloutHostRow) bool {
+	isInEffect := func(id string) bool {
+		rev, ok := state.Get[model.RevisionRow](r, model.RevisionKey(s.OrgID, id))
+		return ok && rev.RevertedBy == ""
+	}
+
+	return s.Reverts && !slices.ContainsFunc(plan.UnresolvedChanges(r, row.HostID), func(change *model.Change) bool {
+		failed, ok := state.Get[model.RolloutRow](r, change.Rollout)
+		return ok && failed.ReplacedBy != "" && (failed.Reverts || slices.ContainsFunc(failed.Revisions, isInEffect))
+	})
 }
 
 // brokenServiceReason returns what is wrong with a service that has drifted since a host's turn began, or "".
