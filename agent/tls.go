@@ -81,11 +81,6 @@ func replaceCA(dir string, der []byte) error {
 	return atomicfile.Write(path, append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), old...))
 }
 
-// digestOf returns the digest of a CA in the form that enrollment tokens use.
-func digestOf(ca *x509.Certificate) string {
-	return wire.Digest(ca.Raw)
-}
-
 // pinnedDigest returns the digest of the pinned CA, "" if there is none.
 func pinnedDigest(dir string, id Identity) string {
 	cas, err := readCAs(dir)
@@ -93,11 +88,13 @@ func pinnedDigest(dir string, id Identity) string {
 		return ""
 	}
 
-	return digestOf(cas[0])
+	return wire.Digest(cas[0].Raw)
 }
 
 // wasReplaced reports whether a rotation has replaced the CA with that digest.
 func wasReplaced(dir, digest string) bool {
 	cas, err := readCAs(dir)
-	return err == nil && slices.ContainsFunc(cas[1:], func(ca *x509.Certificate) bool { return digestOf(ca) == digest })
+	return err == nil && slices.ContainsFunc(cas[1:], func(ca *x509.Certificate) bool {
+		return wire.Digest(ca.Raw) == digest
+	})
 }

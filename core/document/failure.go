@@ -2,11 +2,8 @@ package document
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 
 	"github.com/muster-hq/muster/core/change/plan"
-	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -32,19 +29,16 @@ func (c failedChange) reason() string {
 // whether the machine lacks an action from one of them, such as a restart.
 func failedChanges(r state.Reader, machine *model.MachineRow) (changes []failedChange, missesActions bool) {
 	open := plan.Failures(r, machine)
-	numbers := map[int]bool{}
 	for _, f := range open {
-		numbers[f.Num] = true
 		missesActions = missesActions || f.Action != nil
 	}
 
-	for _, num := range slices.Sorted(maps.Keys(numbers)) {
-		row, _ := state.Find[model.Change](r, model.ChangeNumbered(machine.HostID, num)) // Failures has just read it
-		change := failedChange{Change: lookup.WithTasks(r, row)}
+	for _, row := range plan.FailedChanges(r, machine.HostID) {
+		change := failedChange{Change: row}
 		change.failure = change.Failure(func(task *model.Task) bool {
 			resource, action := plan.Subject(task)
 			f, ok := open[[2]string{resource, action}]
-			isOpen := ok && f.Num == num
+			isOpen := ok && f.Num == row.OrderNum
 			change.hasCause = change.hasCause || (isOpen && task.IsCause())
 			return isOpen
 		})

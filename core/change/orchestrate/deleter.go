@@ -75,23 +75,28 @@ func machinesIn(tx *state.Tx, e *model.EnvironmentRow) []string {
 	})
 }
 
-// MarkOrganizationDeleted starts deleting a large organization in the background. The organization disappears and its
-// name becomes available as soon as the transaction commits. It returns the same errors as DeleteOrganization.
-func MarkOrganizationDeleted(tx *state.Tx, orgID string) error {
+// closeOrganization checks that an organization may be deleted, records its last usage, and returns it.
+func closeOrganization(tx *state.Tx, orgID string) (*model.OrganizationRow, error) {
 	o, err := lookup.OrganizationByID(tx, orgID)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	if err := checkDeletable(tx, o, nil); err != nil {
+		return nil, err
+	}
+
+	return o, usage.Close(tx, o)
+}
+
+// MarkOrganizationDeleted starts deleting a large organization in the background. The organization disappears and its
+// name becomes available as soon as the transaction commits. It returns the same errors as DeleteOrganization.
+func MarkOrganizationDeleted(tx *state.Tx, orgID string) error {
+	if _, err := closeOrganization(tx, orgID); err != nil {
 		return err
 	}
 
-	if err := usage.Close(tx, o); err != nil {
-		return err
-	}
-
-	o, _ = state.Edit[model.OrganizationRow](tx, orgID)
+	o, _ := state.Edit[model.OrganizationRow](tx, orgID)
 	o.Deleting = deletionMark(tx)
 	return state.Put(tx, o)
 }

@@ -5,7 +5,6 @@ import (
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
-	"github.com/muster-hq/muster/core/tenant/usage"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -201,16 +200,8 @@ func ResetAccess(tx *state.Tx, orgID string) (model.Access, error) {
 // DeleteOrganization deletes an organization with everything in it in one transaction. It can fail with a NotFound
 // error, or a Conflict error if a host has a machine.
 func DeleteOrganization(tx *state.Tx, orgID string) error {
-	o, err := lookup.OrganizationByID(tx, orgID)
+	o, err := closeOrganization(tx, orgID)
 	if err != nil {
-		return err
-	}
-
-	if err := checkDeletable(tx, o, nil); err != nil {
-		return err
-	}
-
-	if err := usage.Close(tx, o); err != nil {
 		return err
 	}
 

@@ -1,6 +1,8 @@
 package orchestrate
 
 import (
+	"slices"
+
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -55,13 +57,9 @@ func UpdatePlatform(tx *state.Tx, orgID, id string, patch []byte) (*model.Platfo
 
 // HasMachines reports whether a host has a machine that the platform's driver has created.
 func HasMachines(r state.Reader, p *model.PlatformRow) bool {
-	for _, i := range state.List[model.MachineRow](r, model.MachinesOf(p.OrgID)) {
-		if i.PlatformID == p.ID && i.Handle != "" {
-			return true
-		}
-	}
-
-	return false
+	return slices.ContainsFunc(state.List[model.MachineRow](r, model.MachinesOf(p.OrgID)), func(i *model.MachineRow) bool {
+		return i.PlatformID == p.ID && i.Handle != ""
+	})
 }
 
 // DeletePlatform deletes a platform that no host has. It can fail with a NotFound error, or a Conflict error if it is

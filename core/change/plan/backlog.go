@@ -168,20 +168,14 @@ func (p *planner) ownTasks(c *model.Change) (out []*model.Task) {
 // If a change failed to render something that reads a secret, all of the application's tasks in it are returned, so
 // that the next plan does not reveal where it failed.
 func (p *planner) failedTasks() (out []*model.Task) {
-	changes := state.List[model.Change](p.r, model.FailedChangesOf(p.host.ID))
+	changes := UnresolvedChanges(p.r, p.host.ID)
 	if len(changes) == 0 {
 		return nil
 	}
 
 	// A failure is unresolved until a later change applies the same resource or retries it.
 	failures := HostFailures(p.r, p.host.ID)
-	unresolved := FailedChangeIDs(p.r, p.host.ID)
 	for _, change := range changes {
-		if change.Canceled || !unresolved[change.ID] {
-			continue
-		}
-
-		change = lookup.WithTasks(p.r, change)
 		secretFailed := slices.ContainsFunc(change.Tasks, func(task model.Task) bool {
 			return task.Secret && task.Fail != ""
 		})

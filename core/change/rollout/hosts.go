@@ -295,8 +295,7 @@ func hasMoved(r state.Reader, row *model.RolloutHostRow) bool {
 // the changes failed, for example because they were deleted, it applies the host's whole desired state instead. It
 // returns a skip if the host has no machine.
 func retryChanges(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Change) error {
-	machine, ok := state.Get[model.MachineRow](tx, row.HostID)
-	if !ok {
+	if _, ok := state.Get[model.MachineRow](tx, row.HostID); !ok {
 		return errNoMachine
 	}
 
@@ -305,10 +304,9 @@ func retryChanges(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Chan
 		return err
 	}
 
-	unresolved := false
-	for _, failure := range plan.Failures(tx, machine) {
-		unresolved = unresolved || failure.Num >= changes[0].OrderNum
-	}
+	unresolved := slices.ContainsFunc(plan.FailedChanges(tx, row.HostID), func(failed *model.Change) bool {
+		return failed.OrderNum >= changes[0].OrderNum
+	})
 
 	for _, change := range changes {
 		if !change.Failed() || !unresolved {
@@ -442,12 +440,10 @@ func endDriverWork(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, cmp.Or(machine.Error, "its machine has failed"))
 	case !machine.Created.Before(row.Started) && len(plan.Failures(tx, machine)) > 0:
 		// Attach the failed changes to the host, so that they explain the failure and a retry repeats them.
-		for _, f := range plan.Failures(tx, machine) {
-			row.Changes = append(row.Changes, f.Num)
+		for _, failed := range plan.FailedChanges(tx, row.HostID) {
+			row.Changes = append(row.Changes, failed.OrderNum)
 		}
 
-		slices.Sort(row.Changes)
-		row.Changes = slices.Compact(row.Changes)
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, "")
 	case ro.Action != nil && ro.Action.Verb == string(model.ActionReboot) && ro.Waves.Check == "":
 		// The platform resets the machine without telling the agent, which therefore can't record what ran before.

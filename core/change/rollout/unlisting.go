@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/delivery"
@@ -48,13 +49,7 @@ func (s status) unlisting(r state.Reader) map[string]delivery.Unlisting {
 }
 
 func (s status) hasFailedUnlisting(r state.Reader) bool {
-	for _, progress := range s.unlisting(r) {
-		if progress == delivery.UnlistingFailed {
-			return true
-		}
-	}
-
-	return false
+	return slices.Contains(slices.Collect(maps.Values(s.unlisting(r))), delivery.UnlistingFailed)
 }
 
 // startHosts returns the step that starts the turns of some hosts and stores ro. If any of them has yet to leave its

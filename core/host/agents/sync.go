@@ -185,13 +185,9 @@ func hasRecordedJournal(r state.Reader, a *model.Agent, l *model.AgentSync, s Sy
 		}
 	}
 
-	for _, o := range state.List[model.Order](r, model.OrdersOf(a.HostID)) {
-		if o.Answered && o.AgentID == a.ID && o.Sequence > s.Highest {
-			return false
-		}
-	}
-
-	return true
+	return !slices.ContainsFunc(state.List[model.Order](r, model.OrdersOf(a.HostID)), func(o *model.Order) bool {
+		return o.Answered && o.AgentID == a.ID && o.Sequence > s.Highest
+	})
 }
 
 // unknownOutcome is the error of a task that the agent may or may not have carried out.
