@@ -1,10 +1,11 @@
 package cli
 
 import (
+	"cmp"
+	"fmt"
 	"strings"
 
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -61,21 +62,19 @@ func refreshSources(s *session) error {
 	return err
 }
 
-// checkCVEPatch names the hosts that still have the vulnerability, or can't be judged. outcome is the result of the
-// rollout, and checkCVEPatch returns the result of the command.
+// checkCVEPatch finds the hosts that still have the vulnerability, or can't be judged. outcome is the result of the
+// rollout. It returns the lines to print after the summary, and the result of the command.
 //
 // These hosts don't fail the rollout itself, because a held package or a pending reboot shouldn't stop its waves.
-func (s *session) checkCVEPatch(outcome error) error {
+func (s *session) checkCVEPatch(outcome error) (lines []string, _ error) {
 	p := s.cvePatch
 	if p == nil || (outcome != nil && exitStatus(outcome) != exitTasksFailed) {
-		return outcome
+		return nil, outcome
 	}
 
 	doc, err := readPatchedHosts(s)
-	if err != nil && outcome != nil {
-		return outcome
-	} else if err != nil {
-		return unfinishedf("the result was not checked: %v; see muster vuln show %s", err, p.id)
+	if err != nil {
+		return nil, cmp.Or(outcome, unfinishedf("the result was not checked: %v; see muster vuln show %s", err, p.id))
 	}
 
 	reasons := map[spec.HostName][]string{}
@@ -103,18 +102,17 @@ func (s *session) checkCVEPatch(outcome error) error {
 	}
 
 	if len(remaining) == 0 {
-		s.note("None of these hosts has %s now.", doc.ID)
-		return outcome
+		return []string{"None of these hosts has " + doc.ID + " now."}, outcome
 	}
 
-	s.note("Not fixed:")
+	lines = []string{"Not fixed:"}
 	var names []string
 	for _, host := range remaining {
 		names = append(names, host.Environment+"/"+host.Host)
-		s.note("  %s/%s  %s", host.Environment, host.Host, output.OneLine(strings.Join(reasons[host], "; ")))
+		lines = append(lines, fmt.Sprintf("  %s/%s  %s", host.Environment, host.Host, strings.Join(reasons[host], "; ")))
 	}
 
-	return failedf("%s is not fixed on %s", doc.ID, someHosts(names))
+	return lines, failedf("%s is not fixed on %s", doc.ID, someHosts(names))
 }
 
 // readPatchedHosts returns the current findings for the patched hosts, and possibly for others.

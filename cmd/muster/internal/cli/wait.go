@@ -143,8 +143,13 @@ func (s *session) waitForHosts() error {
 		return s.unrefreshedError(r.hosts)
 	}, r.continuation)
 
+	lines, err := s.checkCVEPatch(err)
 	r.finish(err)
-	return s.checkCVEPatch(err)
+	for _, line := range lines {
+		r.note("%s", line)
+	}
+
+	return err
 }
 
 // waitForOutcome waits until the server has decided the outcome of the command, and returns it as an error.
