@@ -529,13 +529,9 @@ func objectMatches(server, local *ordered.Object) bool {
 		keys = slices.Concat(keys, server.Keys())
 	}
 
-	for _, key := range keys {
-		if !fieldMatches(key, server.Get(key), local.Get(key), isResource) {
-			return false
-		}
-	}
-
-	return true
+	return !slices.ContainsFunc(keys, func(key string) bool {
+		return !fieldMatches(key, server.Get(key), local.Get(key), isResource)
+	})
 }
 
 // fieldMatches is matches for one field of an object. The comparison is exact if exact is set, and for fields in which

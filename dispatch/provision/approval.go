@@ -210,7 +210,7 @@ func namesFile(r state.Reader, row *model.SettingRow) bool {
 	key := model.Spellings(row.Name)[0]
 	hostID := row.Owner.ID
 	switch {
-	case !path.IsAbs(strings.TrimPrefix(strings.TrimSpace(textOf(row.Value)), "file://")):
+	case !path.IsAbs(strings.TrimPrefix(strings.TrimSpace(plan.TextOf(row.Value)), "file://")):
 		return false
 	case row.Owner.Level == model.LevelDistributionContext:
 		hostID, _ = lookup.AttachedHost(r, row.Owner)
@@ -219,8 +219,8 @@ func namesFile(r state.Reader, row *model.SettingRow) bool {
 	}
 
 	attachment, _, err := lookup.DistributionOf(r, row.Owner.OrgID, hostID)
-	return err == nil &&
-		(key == model.FlavorImage || textOf(valueAt(r, []model.Owner{lookup.OwnerOf(attachment)}, model.FlavorMirror)) == "")
+	return err == nil && (key == model.FlavorImage ||
+		plan.TextOf(valueAt(r, []model.Owner{lookup.OwnerOf(attachment)}, model.FlavorMirror)) == "")
 }
 
 // valueAt returns the effective value of a key. Later owners take precedence.

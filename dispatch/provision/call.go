@@ -103,7 +103,7 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 
 	// The driver may only connect to the node itself if a cluster administrator approved the platform and its address.
 	if key := driver.Describe().Connection; key != "" {
-		call.Connection = textOf(valueAt(delivered, platformOwners(platform), key))
+		call.Connection = plan.TextOf(valueAt(delivered, platformOwners(platform), key))
 		call.Reach.Unapproved = !platform.Approved || !isApproved(delivered, driver, owners, key)
 	}
 
@@ -137,7 +137,7 @@ func checkPlatformOnly(
 	r state.Reader, driver drivers.Driver, p *model.PlatformRow, values map[string]json.RawMessage,
 ) error {
 	for _, key := range driver.Describe().PlatformOnly {
-		if textOf(values[key]) != textOf(valueAt(r, platformOwners(p), key)) {
+		if plan.TextOf(values[key]) != plan.TextOf(valueAt(r, platformOwners(p), key)) {
 			return model.Errorf(model.Conflict,
 				"%s: only the platform or its organization may set this: delete it from the host and its environment", key)
 		}
@@ -260,7 +260,8 @@ func enrollLimit(
 	r state.Reader, w *model.MachineWork, about drivers.Description, c drivers.Call,
 ) (time.Duration, error) {
 	_, dist := distributionOf(r, w)
-	if text := cmp.Or(textOf(dist[model.ProvisionTimeout]), textOf(c.Settings[model.ProvisionTimeout])); text != "" {
+	text := cmp.Or(plan.TextOf(dist[model.ProvisionTimeout]), plan.TextOf(c.Settings[model.ProvisionTimeout]))
+	if text != "" {
 		limit, err := time.ParseDuration(text + "m")
 		if err != nil || limit <= 0 {
 			return 0, drivers.Final(errors.New(model.ProvisionTimeout + ": specify a number of minutes above 0"))
@@ -269,21 +270,11 @@ func enrollLimit(
 		return limit, nil
 	}
 
-	if textOf(dist["image"]) == "" {
+	if plan.TextOf(dist["image"]) == "" {
 		return cmp.Or(about.InstallWithin, about.EnrollWithin), nil
 	}
 
 	return about.EnrollWithin, nil
-}
-
-// textOf returns a setting's value as a string.
-func textOf(value json.RawMessage) string {
-	var text string
-	if json.Unmarshal(value, &text) != nil {
-		return string(value)
-	}
-
-	return text
 }
 
 // findingsError joins a driver's findings into one error, which is final unless all of them are temporary.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/drivers"
@@ -110,7 +111,7 @@ func (d DriverQueries) requestedAgent(
 // hypervisor's host. Such an override would silently have no effect.
 func checkAgentHost(r state.Reader, p *model.PlatformRow, c drivers.Call) error {
 	own, ok := state.Get[model.SettingRow](r, model.SettingKey(p.ID, model.AgentHostKey))
-	if ok && textOf(own.Value) != textOf(c.Settings[model.AgentHostKey]) {
+	if ok && plan.TextOf(own.Value) != plan.TextOf(c.Settings[model.AgentHostKey]) {
 		return model.Errorf(model.Conflict,
 			"%s: only the platform may set this: delete it from the host, its environment and the organization",
 			model.AgentHostKey)

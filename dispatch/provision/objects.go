@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/drivers"
@@ -136,7 +137,7 @@ func hostOf(r state.Reader, orgID, machineID string) string {
 func imageInUse(r state.Reader, orgID string, f drivers.Found) bool {
 	for _, dist := range lookup.All[model.DistributionRow](r, orgID) {
 		all, _ := settings(r, lookup.OwnerOf(dist)) // it fails only for an owner that does not exist
-		if name := textOf(all["image"]); name == f.ID || strings.HasSuffix(name, "/"+f.ID) {
+		if name := plan.TextOf(all["image"]); name == f.ID || strings.HasSuffix(name, "/"+f.ID) {
 			return true
 		}
 	}

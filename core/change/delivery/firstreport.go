@@ -200,7 +200,7 @@ func newDecoy(tx *state.Tx, host *model.HostRow, row *model.FactsRow, keepsSyste
 		switch {
 		case !keepsSystem && !slices.Contains(inventory.FactNames(), name):
 		case bytes.HasPrefix(value, []byte(`"`)):
-			facts[name] = model.ToJSON(disguise(name, factText(value)))
+			facts[name] = model.ToJSON(disguise(name, plan.TextOf(value)))
 		case keepsSystem && describesSystem(name):
 			facts[name] = value
 		default:

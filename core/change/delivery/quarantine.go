@@ -1,7 +1,6 @@
 package delivery
 
 import (
-	"encoding/json"
 	"errors"
 	"maps"
 
@@ -302,7 +301,7 @@ func listClaims(r state.Reader, host *model.HostRow, row *model.FactsRow) []mode
 	reported := mergedFacts(r, row)
 	for _, name := range changedFacts(accepted, reported) {
 		claims = append(claims,
-			model.FactChange{Name: "fact." + name, Accepted: factText(accepted[name]), Reported: factText(reported[name])})
+			model.FactChange{Name: "fact." + name, Accepted: plan.TextOf(accepted[name]), Reported: plan.TextOf(reported[name])})
 	}
 
 	machine, ok := state.Get[model.MachineRow](r, host.ID)
@@ -319,16 +318,6 @@ func listClaims(r state.Reader, host *model.HostRow, row *model.FactsRow) []mode
 	}
 
 	return claims
-}
-
-// factText returns the value of a fact, which is a string or a number, as text.
-func factText(value json.RawMessage) string {
-	var text string
-	if json.Unmarshal(value, &text) != nil {
-		return string(value)
-	}
-
-	return text
 }
 
 // DeliversNewSecret reports whether a transaction's writes give a host a secret that it didn't have, immediately or in

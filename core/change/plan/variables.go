@@ -316,3 +316,13 @@ func WithComputedDefaults(
 
 	return settings
 }
+
+// TextOf returns the value of a setting or fact as text: a string without its quotes, and anything else as JSON.
+func TextOf(value json.RawMessage) string {
+	var text string
+	if json.Unmarshal(value, &text) != nil {
+		return string(value)
+	}
+
+	return text
+}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -81,12 +82,7 @@ func shortenState(raw json.RawMessage) json.RawMessage {
 		value := attrs[key]
 		if len(value) > maxAttribute {
 			// Truncate a string's content, and any other value as its JSON text. Either way the result is a string.
-			var text string
-			if json.Unmarshal(value, &text) != nil {
-				text = string(value)
-			}
-
-			value = model.ToJSON(Truncate(text, maxAttribute))
+			value = model.ToJSON(Truncate(plan.TextOf(value), maxAttribute))
 		}
 
 		// The 4 bytes are two quotes, a colon and a comma.
