@@ -156,7 +156,7 @@ func (o *organization) muster(args ...string) (string, int) {
 	return o.run([]string{
 		"MUSTER_SERVER=" + o.cluster.Nodes[0].API(), "MUSTER_ORG=" + o.name,
 		"MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + o.cluster.AdminPasswordFile(),
-		"GOGC=off", // a command is too short to need it
+		"GOGC=off", "GOMAXPROCS=1", // a command is too short to gain from either
 	}, filepath.Join(o.bin, "muster"), args...)
 }
 

@@ -89,8 +89,13 @@ func (h *history) editByHand() {
 }
 
 // overwrite replaces the content of a file, or deletes the file if content is empty. It waits until the agent has
-// reported that, because an apply doesn't ask.
+// reported that, because an apply doesn't ask. It skips a file that a failed change has yet to remove, which can't
+// drift.
 func (h *history) overwrite(m *machine, name, content string) {
+	if !h.isManaged(m, name) {
+		return
+	}
+
 	if content == "" {
 		h.notef("%s$ rm /%s", m.name, name)
 		h.must(os.Remove(m.path(name)))
@@ -102,6 +107,16 @@ func (h *history) overwrite(m *machine, name, content string) {
 	h.waitFor("the drift of "+name, func(ctx context.Context) (bool, error) {
 		drift, err := h.api.ListDrift(ctx, h.name, m.env, m.name)
 		return strings.Contains(string(model.ToJSON(drift)), strings.ReplaceAll(name, "/", "-")), err
+	})
+}
+
+// isManaged reports whether an application of a machine's host declares a file.
+func (h *history) isManaged(m *machine, name string) bool {
+	host, err := h.api.GetHost(h.t.Context(), h.name, m.env, m.name)
+	h.must(err)
+	return len(host.Failed) == 0 || slices.ContainsFunc(host.Applications, func(app string) bool {
+		_, err := h.api.RenderApplicationFile(h.t.Context(), h.name, m.env, m.name, app, strings.ReplaceAll(name, "/", "-"))
+		return model.CodeOf(err) != model.NotFound
 	})
 }
 

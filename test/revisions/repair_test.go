@@ -388,6 +388,35 @@ func TestRetryWritesNoOldContentOfARenamedOrReplacedApplication(t *testing.T) {
 	}
 }
 
+func TestFailedHandlerWaitsForTheFilesOfTheApplicationThatReplacesItsOwn(t *testing.T) {
+	s := newShop(t)
+	s.do(site(setTemplate("web", bad)))
+	successor := application("web")
+	successor["name"] = "www"
+	id := s.do(site(createApplication(successor), setTemplate("www", "T3"), updateRole("web", webSelector, "www")))
+	s.expectState(id, model.RolloutSucceeded)
+	s.expectStatus(s.p1, model.InSync)
+}
+
+func TestRetryOfAnOlderChangeHandlesTheTriggersOfANewerOne(t *testing.T) {
+	s := newShop(t)
+	web := withHandler(application("web"), "x", "script")
+	web["handlers"].([]object)[3]["on"] = []string{"x", "file://conf"}
+	s.do(site(replaceApplication(web)))
+
+	s.p1.files["script"] = bad
+	s.p1.unwritable = fileOf("motd")
+	s.do(site(setTemplate("motd", "M2"), set(org, "x", "x1")))
+	older := s.failedChange(s.p1)
+	s.do(site(setTemplate("web", "T2")))
+	s.do(request{"PUT", older + "/_retry", nil})
+
+	s.p1.unwritable = ""
+	delete(s.p1.files, "script")
+	s.do(apply())
+	s.expectStatus(s.p1, model.InSync)
+}
+
 func TestCanceledValueIsWithdrawnBeforeAnotherRolloutIsRetried(t *testing.T) {
 	s := newShop(t)
 	canceled := s.do(site(set(prod, "v", bad)).with("canary=p1"))

@@ -179,7 +179,7 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 		retry := resetTask(task, len(draft.Tasks))
 		renumbered[i] = retry.OrderNum
 		retry.Triggers = retriedTriggers(r, old, &task)
-		retarget(r, &retry)
+		retarget(r, old, &retry)
 		content, secrets, hasContent := replan(r, host, &retry, planners)
 		draft.Secrets = model.AddOwners(draft.Secrets, secrets)
 
@@ -272,8 +272,9 @@ func (f retryFilter) skips(t *model.Task, isUnfinished bool) bool {
 		return true
 	}
 
+	key := sharedKey(t.Type, t.Resource)
+	_, declared := f.declared[key]
 	if isUnfinished {
-		_, declared := f.declared[sharedKey(t.Type, t.Resource)]
 		return !declared
 	}
 
@@ -281,9 +282,6 @@ func (f retryFilter) skips(t *model.Task, isUnfinished bool) bool {
 	if isDone || (f.skipInterrupted && t.Interrupted) {
 		return true
 	}
-
-	key := sharedKey(t.Type, t.Resource)
-	_, declared := f.declared[key]
 
 	// An uninstallation releases a command even if the command then fails, so the machine can't run it again.
 	if t.IfNotified && t.Type == resourcetype.Commands {
@@ -375,17 +373,15 @@ func restartOf(t model.Task, num int) model.Task {
 
 // retarget makes a task that executes a command or a file refer to the version that its application declares now. A
 // command is identified by its attributes, so the task would otherwise name the version that has failed.
-func retarget(r revision.View, task *model.Task) {
+//
+// In the retry of a failed change, the task also takes on the triggers for which other changes have left it due. Only
+// the latest failure of an action counts, so nobody retries those changes.
+func retarget(r revision.View, old *model.Change, task *model.Task) {
 	if task.Verb != verbAct {
 		return
 	}
 
-	installed, ok := state.Find[model.ContextRow](r, model.ContextOf(r.HostID(), task.AppID))
-	if !ok {
-		return
-	}
-
-	p := newPlanner(r, installed)
+	p := plannerOf(r, task.AppID)
 	if p == nil {
 		return
 	}
@@ -398,6 +394,20 @@ func retarget(r revision.View, task *model.Task) {
 		task.Resource = current.Resource
 		task.Args = current.Args
 	}
+
+	p.handle(slices.DeleteFunc(p.dueTriggers(), func(due model.DueTrigger) bool { return due.Undelivered })...)
+	if num, isDue := p.done[doneKey(task)]; isDue && old.Done {
+		task.Triggers = model.Union(task.Triggers, p.draft.Tasks[num].Triggers)
+	}
+}
+
+// plannerOf returns a planner for an application of a view's host, or nil if the host doesn't have it.
+func plannerOf(view revision.View, appID string) *planner {
+	if installed, ok := state.Find[model.ContextRow](view, model.ContextOf(view.HostID(), appID)); ok {
+		return newPlanner(view, installed)
+	}
+
+	return nil
 }
 
 // replan updates a task that is being retried to what its application declares now. It returns the newly rendered
@@ -485,12 +495,7 @@ func Refresh(was, is revision.View, change *model.Change) Draft {
 
 // DeclaredTask returns the task that applies the resource of another task as a view declares it, or an empty task.
 func DeclaredTask(view revision.View, task *model.Task) *model.Task {
-	installed, ok := state.Find[model.ContextRow](view, model.ContextOf(view.HostID(), task.AppID))
-	if !ok {
-		return &model.Task{}
-	}
-
-	p := newPlanner(view, installed)
+	p := plannerOf(view, task.AppID)
 	if p == nil {
 		return &model.Task{}
 	}

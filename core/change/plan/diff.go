@@ -46,7 +46,19 @@ func (t *Transition) Diff() (draft Draft) {
 	}
 
 	draft.join(parts)
-	return draft
+	return draft.withFirst(func(task *model.Task) bool { return !t.isInheritedHandler(task) })
+}
+
+// isInheritedHandler reports whether a task runs a command of an uninstalled application that another one declares too,
+// as after a rename. It has to wait for that application's files, which may correct what makes it fail.
+func (t *Transition) isInheritedHandler(task *model.Task) bool {
+	if _, stays := t.To.find(task.AppID); stays || !task.IfNotified {
+		return false
+	}
+
+	_, declared := declarations(t.View, t.Host.ID, "")
+	_, isDeclared := declared[keyOfTask(task)]
+	return isDeclared
 }
 
 // Removed returns the IDs of the applications that the host loses, in order.

@@ -213,16 +213,11 @@ func recordActions(trigger *model.DueTrigger, change *model.Change, actions []*m
 func StillDue(latest state.Reader, applied *model.AppliedRow) []model.DueTrigger {
 	view := revision.ViewOf(latest, applied.HostID)
 	return slices.DeleteFunc(slices.Clone(applied.Due), func(trigger model.DueTrigger) bool {
-		installed, ok := state.Find[model.ContextRow](view, model.ContextOf(applied.HostID, trigger.AppID))
-		if !ok {
-			return true
-		}
-
-		if trigger.Name == "_install" {
+		p := plannerOf(view, trigger.AppID)
+		if p != nil && trigger.Name == "_install" {
 			return !slices.Contains(applied.Unfinished, trigger.AppID)
 		}
 
-		p := newPlanner(view, installed)
 		if p == nil || p.failed != nil {
 			return p == nil
 		}

@@ -68,15 +68,25 @@ func (d *Draft) append(other Draft, keep func(*model.Task) bool) {
 
 // GuardsFirst returns the draft with its guards moved to the front, so that they can stop it before anything changes.
 func (d *Draft) GuardsFirst() Draft {
+	return d.withFirst(func(task *model.Task) bool { return task.Guard })
+}
+
+// withFirst returns the draft with some tasks moved in front of the others. Both groups keep their order.
+func (d *Draft) withFirst(isFirst func(*model.Task) bool) Draft {
+	isMixed := false
+	for i := range d.Tasks {
+		isMixed = isMixed || isFirst(&d.Tasks[i]) != isFirst(&d.Tasks[0])
+	}
+
 	sorted := *d
-	if !slices.ContainsFunc(d.Tasks, func(task model.Task) bool { return task.Guard }) {
+	if !isMixed {
 		return sorted
 	}
 
 	sorted.Tasks = nil
 	sorted.Contents = nil
-	sorted.append(*d, func(task *model.Task) bool { return task.Guard })
-	sorted.append(*d, func(task *model.Task) bool { return !task.Guard })
+	sorted.append(*d, isFirst)
+	sorted.append(*d, func(task *model.Task) bool { return !isFirst(task) })
 	return sorted
 }
 
