@@ -329,6 +329,13 @@ func TestFixNeedNotChangeTheCanary(t *testing.T) {
 	s.expectFile("web", "T1 v2 w1", s.p1, s.p3)
 }
 
+func TestCanceledRevisionMayHideAnEditFromTheCanary(t *testing.T) {
+	s := newShop(t)
+	s.do(control(s.do(site(set(prod, "v", bad)).with("canary=p1")), "cancel"))
+	s.do(apply(set(org, "v", "v2")).with("canary=p1"))
+	s.expectFile("web", "T1 v2 w1", s.machines...)
+}
+
 // inBothOrders runs a test with web as the application that fails, and again with motd, so that one runs first.
 func inBothOrders(t *testing.T, test func(s *shop, failing, other string)) {
 	t.Helper()

@@ -224,7 +224,12 @@ func describeUnreleased(r state.Reader, u *model.UnreleasedRow) string {
 	return "rollout " + u.Rollout + " (revision " + strings.Join(numbers, ", ") + ")"
 }
 
-func isInStoppedRollout(r state.Reader, orgID, hostID string) bool {
+// awaitsRecovery reports whether a host has a canceled revision, or is part of a stopped rollout.
+func awaitsRecovery(r state.Reader, orgID, hostID string) bool {
+	if host, ok := state.Get[model.HostRow](r, hostID); ok && revision.CanceledRolloutOf(r, host) != "" {
+		return true
+	}
+
 	active := state.List[model.RolloutRow](r, model.ActiveRolloutsOf(orgID))
 	return slices.ContainsFunc(active, func(ro *model.RolloutRow) bool {
 		_, ok := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(ro.Key(), hostID))
@@ -259,10 +264,10 @@ func (w *write) hold(
 		return err
 	}
 
-	// A correction often repeats the flags of the command that has failed, but needs to reach fewer hosts. Another host
-	// then stands in for the canary.
+	// A correction often repeats the flags of the command that has failed, but needs to reach fewer hosts. A canceled
+	// revision can also hide an edit from a host until it is withdrawn. Another host then stands in for the canary.
 	if len(hosts) > 0 && waves.Canary != "" && !slices.Contains(hosts, waves.Canary) &&
-		!isInStoppedRollout(tx.Before(), ro.OrgID, waves.Canary) {
+		!awaitsRecovery(tx.Before(), ro.OrgID, waves.Canary) {
 		return errCanaryUnaffected()
 	}
 

@@ -301,12 +301,7 @@ func stricter(own, earlier model.Waves, hosts int) model.Waves {
 
 // countHosts returns how many hosts the changes and deferred plans may affect. Each plan counts as at least two hosts.
 func countHosts(changes []*model.Change, plans []*model.DeferredPlan) int {
-	hosts := map[string]bool{}
-	for _, c := range changes {
-		hosts[c.HostID] = true
-	}
-
-	n := len(hosts)
+	n := len(model.Union(hostsOf(changes)))
 	for _, p := range plans {
 		n += max(p.Hosts, 2)
 	}
