@@ -197,8 +197,7 @@ func changedFacts(old, updated map[string]json.RawMessage) (names []string) {
 		}
 	}
 
-	slices.Sort(names)
-	return slices.Compact(names)
+	return model.Union(names)
 }
 
 // ApplyWithNewFacts queues all resources of an application on a host. An application holds on to earlier facts of the

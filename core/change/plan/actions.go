@@ -159,6 +159,7 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 	filter := newRetryFilter(r, host.ID, old, skipInterrupted)
 	renumbered := map[int]int{} // new orderNum by old
 	planners := map[string]*planner{}
+	dueActions := map[string]*planner{}
 	for i, task := range old.Tasks {
 		// Such a task reports that the application's templates could not be expanded for the host.
 		if task.Type == typeApplications {
@@ -179,7 +180,7 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 		retry := resetTask(task, len(draft.Tasks))
 		renumbered[i] = retry.OrderNum
 		retry.Triggers = retriedTriggers(r, old, &task)
-		retarget(r, old, &retry)
+		retarget(r, old, &retry, dueActions)
 		content, secrets, hasContent := replan(r, host, &retry, planners)
 		draft.Secrets = model.AddOwners(draft.Secrets, secrets)
 
@@ -375,15 +376,21 @@ func restartOf(t model.Task, num int) model.Task {
 // command is identified by its attributes, so the task would otherwise name the version that has failed.
 //
 // In the retry of a failed change, the task also takes on the triggers for which other changes have left it due. Only
-// the latest failure of an action counts, so nobody retries those changes.
-func retarget(r revision.View, old *model.Change, task *model.Task) {
+// the latest failure of an action counts, so nobody retries those changes. dueActions keeps a draft of each
+// application's due actions, by its ID, so that they are planned only once.
+func retarget(r revision.View, old *model.Change, task *model.Task, dueActions map[string]*planner) {
 	if task.Verb != verbAct {
 		return
 	}
 
-	p := plannerOf(r, task.AppID)
+	p := dueActions[task.AppID]
 	if p == nil {
-		return
+		if p = plannerOf(r, task.AppID); p == nil {
+			return
+		}
+
+		p.handle(slices.DeleteFunc(p.dueTriggers(), func(due model.DueTrigger) bool { return due.Undelivered })...)
+		dueActions[task.AppID] = p
 	}
 
 	switch res := p.app.Document.Resource(task.Origin.Type, task.Origin.Name).(type) {
@@ -395,7 +402,6 @@ func retarget(r revision.View, old *model.Change, task *model.Task) {
 		task.Args = current.Args
 	}
 
-	p.handle(slices.DeleteFunc(p.dueTriggers(), func(due model.DueTrigger) bool { return due.Undelivered })...)
 	if num, isDue := p.done[doneKey(task)]; isDue && old.Done {
 		task.Triggers = model.Union(task.Triggers, p.draft.Tasks[num].Triggers)
 	}
@@ -495,15 +501,11 @@ func Refresh(was, is revision.View, change *model.Change) Draft {
 
 // DeclaredTask returns the task that applies the resource of another task as a view declares it, or an empty task.
 func DeclaredTask(view revision.View, task *model.Task) *model.Task {
-	p := plannerOf(view, task.AppID)
-	if p == nil {
-		return &model.Task{}
+	if p := plannerOf(view, task.AppID); p != nil {
+		if res := p.app.Document.Resource(task.Origin.Type, task.Origin.Name); res != nil {
+			return new(p.plan(res))
+		}
 	}
 
-	res := p.app.Document.Resource(task.Origin.Type, task.Origin.Name)
-	if res == nil {
-		return &model.Task{}
-	}
-
-	return new(p.plan(res))
+	return &model.Task{}
 }

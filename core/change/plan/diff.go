@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
@@ -46,19 +47,19 @@ func (t *Transition) Diff() (draft Draft) {
 	}
 
 	draft.join(parts)
-	return draft.withFirst(func(task *model.Task) bool { return !t.isInheritedHandler(task) })
-}
 
-// isInheritedHandler reports whether a task runs a command of an uninstalled application that another one declares too,
-// as after a rename. It has to wait for that application's files, which may correct what makes it fail.
-func (t *Transition) isInheritedHandler(task *model.Task) bool {
-	if _, stays := t.To.find(task.AppID); stays || !task.IfNotified {
-		return false
-	}
+	// Another application may take over the command of an uninstalled one, as after a rename. The command then has to
+	// wait for that application's files, which may correct what makes it fail.
+	declared := sync.OnceValues(func() ([]declaration, map[resourceKey]int) { return declarations(t.View, t.Host.ID, "") })
+	return draft.withFirst(func(task *model.Task) bool {
+		if _, stays := t.To.find(task.AppID); stays || !task.IfNotified {
+			return true
+		}
 
-	_, declared := declarations(t.View, t.Host.ID, "")
-	_, isDeclared := declared[keyOfTask(task)]
-	return isDeclared
+		_, positions := declared()
+		_, isTakenOver := positions[keyOfTask(task)]
+		return !isTakenOver
+	})
 }
 
 // Removed returns the IDs of the applications that the host loses, in order.

@@ -126,8 +126,7 @@ func (x Reactions) lookup(ref model.ResourceRef) (keys []string, named bool) {
 		named = named || ok
 	}
 
-	slices.Sort(keys)
-	return slices.Compact(keys), named
+	return model.Union(keys), named
 }
 
 // Notified returns the notifications that become due when a resource changes.

@@ -82,8 +82,7 @@ func busyOrganizations(r state.Reader) (ids []string) {
 		ids = append(ids, change.OrgID)
 	}
 
-	slices.Sort(ids)
-	return slices.Compact(ids)
+	return model.Union(ids)
 }
 
 func (u Runner) report(err error) { u.Log.Warn("a rollout cannot continue yet", "error", err) }

@@ -272,10 +272,6 @@ func (s status) retriesNow(r state.Reader, row *model.RolloutHostRow) bool {
 // retriesBehindFailure returns the hosts whose retry can never begin, because a host that they follow has failed again.
 func (s status) retriesBehindFailure(r state.Reader) []*model.RolloutHostRow {
 	retries := s.where(s.retries)
-	if len(retries) == 0 {
-		return nil
-	}
-
 	order := s.sequence(r, retries)
 	return slices.DeleteFunc(retries, func(row *model.RolloutHostRow) bool { return !order.hasFailed(order.waitOf(row)) })
 }
