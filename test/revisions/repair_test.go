@@ -336,6 +336,19 @@ func TestCanceledRevisionMayHideAnEditFromTheCanary(t *testing.T) {
 	s.expectFile("web", "T1 v2 w1", s.machines...)
 }
 
+func TestAnotherHostGoesAloneIfAnEditDoesNotChangeTheCanary(t *testing.T) {
+	s := newShop(t)
+	s.do(control(s.do(site(set(prod, "v", bad)).with("canary=p1")), "cancel"))
+	s.forget()
+	id := s.do(site(set(org, "v", bad)).with("canary=p1&max_failures=5"))
+	s.expectState(id, model.RolloutStopped)
+	if counts := s.rollout(id).Counts; counts.Failed != 1 {
+		t.Errorf("the rollout has %+v, want one failed host", counts)
+	}
+
+	s.expectUntouched(s.p1, s.p3)
+}
+
 // inBothOrders runs a test with web as the application that fails, and again with motd, so that one runs first.
 func inBothOrders(t *testing.T, test func(s *shop, failing, other string)) {
 	t.Helper()
