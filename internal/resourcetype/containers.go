@@ -51,7 +51,8 @@ type Container struct {
 	// Health is a shell command that runs inside the container, and exits with status 0 if the container works. The
 	// default is the image's health check.
 	Health string `json:"health,omitempty" exposed:"true"`
-	// StartTimeout is the number of seconds within which the health check must pass after a start. The default is 60.
+	// StartTimeout is the number of seconds within which the health check must pass after a start. The default is 60,
+	// or the image's start period if that is longer.
 	StartTimeout *int `json:"startTimeout,omitempty" exposed:"true"`
 	// Quadlet is a list of additional lines for the `[Container]` section of the Quadlet file, as in
 	// podman-systemd.unit(5). The lines `[Service]` and `[Unit]` start other sections. They are never templates.

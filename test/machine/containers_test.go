@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/muster-hq/muster/test/lab/guest"
 )
@@ -42,11 +43,12 @@ roles:
 `
 
 // bootWithPodman returns a copy of the rig with a new guest that has Podman, and is enrolled under a name.
-func (r *rig) bootWithPodman(name string) *rig {
+func (r *rig) bootWithPodman(name string, packages ...string) *rig {
 	r.t.Helper()
 	on := *r
 	on.guest = guest.Boot(r.t, guest.Options{
-		Network: r.net, Hostname: name, System: guest.Debian13, Containers: true, Packages: guest.RegistryPackages(),
+		Network: r.net, Hostname: name, System: guest.Debian13, Containers: true,
+		Packages: append(guest.RegistryPackages(), packages...),
 	})
 	on.guest.MayBeDegraded = true // a health check that runs too early leaves a failed unit
 	token, err := r.site.EnrollToken(r.t.Context(), 1)
@@ -220,8 +222,7 @@ func TestContainerDriftIsReportedAndCorrected(t *testing.T) {
 		{"sed -i s/127.0.0.1:8080:/0.0.0.0:8080:/ " + shopQuadlet, ".container was edited"},
 		{"chmod 644 /etc/containers/systemd/" + shopUnit + ".env", "have the mode 600"},
 		{"systemctl mask --now " + shopUnit, ".service overrides its configuration"},
-		{"podman exec shop busybox rm /www/index.html; until ! podman container exists shop; do " +
-			"podman healthcheck run shop || true; done", "it has exited or failed its health check"},
+		{"podman kill shop", "it has exited"},
 		{"nft flush ruleset", "container blog: its NAT rules are missing"},
 
 		// The restart creates the table again, but only with the rules of shop.
@@ -250,6 +251,45 @@ func TestContainerDriftIsReportedAndCorrected(t *testing.T) {
 		r.expect(fetchPage(8080, ""), "one")
 		r.waitDrift(0)
 	}
+}
+
+func TestContainerThatTurnsUnhealthyIsReportedButNotRestarted(t *testing.T) {
+	r := startWithRegistry(t)
+	r.applyContainers("shop")
+	r.muster("env", "edit", r.site.Env, "--drift", "enforce", "--yes")
+	first := r.containerID("shop")
+
+	r.limit = time.Minute
+	r.sh("podman exec shop busybox rm /www/index.html")
+	r.waitSh("podman inspect -f {{.State.Health.Status}} shop | grep -x unhealthy")
+	r.waitMuster([]string{"drift", "list", host}, "its health check fails")
+	r.contains(r.musterFails("host", "reapply", host), "404 Not Found")
+
+	r.sh("podman exec shop sh -c 'echo one >/www/index.html'; podman healthcheck run shop")
+	r.waitDrift(0)
+	if r.containerID("shop") != first {
+		t.Error("the failing health check has restarted the container")
+	}
+}
+
+func TestContainerWithItsOwnInitIsProcessOne(t *testing.T) {
+	r := startWithRegistry(t)
+
+	// Like s6-overlay, BusyBox's init refuses to run as any other process.
+	r.guest.PushImage(t, "shop:init", "ln -s bin/busybox init; echo '::once:/bin/httpd -f -p 8080 -h /etc' >etc/inittab")
+	r.local("site/muster.yaml", `site: init
+applications:
+  shop:
+    parameters: [{key: login, schema: {secret: true}}]
+    containers:
+      - name: shop
+        image: registry.example.org/shop:init
+        registryLogin: ${login}
+        command: [/init]
+        health: wget -qO- http://127.0.0.1:8080/inittab
+roles: {web: {hosts: "*", applications: [shop]}}`)
+	r.muster("apply", "site", "--yes")
+	r.expect("podman exec shop cat /proc/1/comm", "init")
 }
 
 // literalContainers passes values that mean something to systemd, Quadlet, Podman or a shell.

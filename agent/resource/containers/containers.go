@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/firewall"
@@ -24,7 +25,7 @@ type Units interface {
 	resource.BootObserver
 }
 
-// Type implements resource.Type, Watcher, Previewer, Restorer and FileOwner.
+// Type implements resource.Type, Watcher, Scheduler, Corrector, Previewer, Restorer and FileOwner.
 type Type struct {
 	editor *textfile.Editor
 	units  Units
@@ -116,7 +117,7 @@ func (c *Type) Preview(ctx context.Context, id string, raw json.RawMessage) erro
 }
 
 // Apply implements resource.Type. If a new image or configuration doesn't work, Apply restores the previous one
-// and returns an error.
+// and returns an error. It also returns an error after a complete change for which it had to kill the container.
 func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	ct, want, err := c.open(id, raw)
 	if err != nil {
@@ -136,7 +137,7 @@ func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resou
 		err = ct.deploy(ctx, want)
 	}
 
-	if err != nil {
+	if err := errors.Join(err, ct.stopErr); err != nil {
 		return resource.Diff{}, fmt.Errorf("container %s: %w", id, err)
 	}
 
@@ -152,8 +153,28 @@ func (ct *container) removeOwn(ctx context.Context) error {
 	return ct.remove(ctx)
 }
 
-// Watch implements resource.Watcher. It watches the containers' units, their files and the kernel's NAT rules. A
-// container that turns unhealthy is killed, which changes the state of its unit.
+// Schedule implements resource.Scheduler, because no event tells Watch that a container has turned unhealthy.
+func (c *Type) Schedule(json.RawMessage) (interval, timeout time.Duration) {
+	return 30 * time.Second, 0
+}
+
+// CheckCorrection implements resource.Corrector. Waiting for a container to recover would use up the attempts, and
+// delay the change that fixes it.
+func (c *Type) CheckCorrection(ctx context.Context, id string, _ resource.Original, _ resource.Copies) error {
+	ct, err := c.load(id)
+	if err != nil || ct.Current == nil {
+		return err
+	}
+
+	found, err := ct.compare(ctx, &ct.Current.Attributes)
+	if found.remedy == wait {
+		return errors.New("a running container is not restarted because of its health check")
+	}
+
+	return err
+}
+
+// Watch implements resource.Watcher. It watches the containers' units, their files and the kernel's NAT rules.
 func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	if err := c.checkAvailable(); err != nil {
 		return err

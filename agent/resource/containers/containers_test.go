@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
@@ -30,9 +31,9 @@ func FuzzQuadlet(f *testing.F) {
 
 		allowed := strings.Fields("Description StartLimitIntervalSec Restart RestartSec WantedBy ContainerName Image Pull " +
 			"RunInit LogDriver EnvironmentFile PodmanArgs Network PublishPort Volume Exec HealthCmd HealthInterval " +
-			"HealthTimeout HealthRetries HealthStartPeriod HealthOnFailure [Unit] [Service] [Install] [Container]")
+			"HealthTimeout HealthRetries HealthStartPeriod TimeoutStopSec [Unit] [Service] [Install] [Container]")
 		img := image{ID: "1", Health: healthCheck{Test: []string{"CMD", word}}, Volumes: []string{word}}
-		text := strings.TrimPrefix(quadletFor("shop", want, img), header)
+		text := strings.TrimPrefix(newVersion("shop", want, img).Quadlet, header)
 		for _, line := range strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' }) {
 			key, _, _ := strings.Cut(line, "=")
 			at := slices.Index(allowed, key)
@@ -50,27 +51,67 @@ func TestQuadletAvoidsTheTrapsOfPodman(t *testing.T) {
 	t.Parallel()
 	checked := func(test ...string) image { return image{Health: healthCheck{Test: test, Retries: 7}} }
 	database := image{Volumes: []string{"/db/data/"}}
-	const ignoresVolumes = "PodmanArgs=--image-volume=ignore"
+	slow := image{Health: healthCheck{Test: []string{"CMD", "/check"}, StartPeriod: 10 * time.Minute}}
+	const defaults = "PodmanArgs=--image-volume=ignore --stop-timeout=90"
 	for _, c := range []struct {
 		attributes resourcetype.Container
 		img        image
 		line       string
 		isWanted   bool
 	}{
-		{resourcetype.Container{User: "shop:staff"}, image{}, "PodmanArgs=--user=shop:staff", true},
-		{resourcetype.Container{Volumes: []string{"a:/db/:U"}}, database, ignoresVolumes, true},
-		{resourcetype.Container{Volumes: []string{"a:/db/data", "b:/d"}}, database, ignoresVolumes, false},
+		{resourcetype.Container{User: "shop:staff"}, image{}, defaults + " --user=shop:staff", true},
+		{resourcetype.Container{Volumes: []string{"a:/db/:U"}}, database, defaults, true},
+		{resourcetype.Container{Volumes: []string{"a:/db/data", "b:/d"}}, database, defaults, true},
+		{resourcetype.Container{Volumes: []string{"b:/d"}}, database, defaults, false},
+		{resourcetype.Container{Quadlet: []string{"StopTimeout=5"}}, image{}, "PodmanArgs=--image-volume=ignore", true},
+		{resourcetype.Container{Health: "true"}, slow, "HealthStartPeriod=10m0s", true},
+		{resourcetype.Container{StartTimeout: new(5)}, slow, "HealthStartPeriod=5s", true},
+		{resourcetype.Container{Command: []string{"sh"}}, image{Entrypoint: []string{"/init"}}, "RunInit=false", true},
+		{resourcetype.Container{Command: []string{"sh"}}, image{Command: []string{"/sbin/init"}}, "RunInit=true", true},
 		{resourcetype.Container{}, checked("CMD", "/check"), "HealthCmd=CMD /check", true},
 		{resourcetype.Container{}, checked("CMD", "/check", "a b"), `HealthCmd=["/check","a b"]`, true},
 		{resourcetype.Container{}, checked("CMD-SHELL", "test $A"), `HealthCmd=["CMD-SHELL","test $$A"]`, true},
 		{resourcetype.Container{}, checked("CMD", "/check"), "HealthRetries=7", true},
-		{resourcetype.Container{}, checked("NONE"), "HealthOnFailure=kill", false},
+		{resourcetype.Container{}, checked("NONE"), "HealthRetries=7", false},
 		{resourcetype.Container{Health: "true"}, checked("CMD", "/check"), `HealthCmd=["CMD-SHELL","true"]`, true},
 	} {
-		text := quadletFor("shop", &c.attributes, c.img)
+		text := newVersion("shop", &c.attributes, c.img).Quadlet
 		if strings.Contains(text, "\n"+c.line+"\n") != c.isWanted {
 			t.Errorf("the line %s is wanted: %t, in:\n%s", c.line, c.isWanted, text)
 		}
+	}
+}
+
+func TestOnlyVolumesAndDirectoriesHoldWritableData(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]bool{
+		"Volume=data:/data":                     true,
+		"Volume=data:/data:Z,ro":                false,
+		"Volume=/etc:/data":                     true,
+		"Volume=/etc/passwd:/data":              false,
+		"Volume=/etc/passwd:/other":             true, // the image's volume remains
+		"Tmpfs=/data:size=1m":                   false,
+		"Mount=type=bind,src=/etc,dst=/data":    true,
+		"Mount=type=bind,src=/etc,dst=/data,ro": false,
+	} {
+		v := newVersion("db", &resourcetype.Container{Quadlet: []string{line}}, image{Volumes: []string{"/data/"}})
+		if got := v.hasWritableVolumes(); got != want {
+			t.Errorf("with %s, hasWritableVolumes = %t", line, got)
+		}
+	}
+}
+
+func TestImageVolumesHaveDistinctAndValidNames(t *testing.T) {
+	t.Parallel()
+	seen := map[string]bool{}
+	for _, c := range [][2]string{{"a", "/b/c"}, {"a", "/b-c"}, {"a", "/b c"}, {"a-b", "/c"}, {"a.b", "/c"}} {
+		name := imageVolumeName(c[0], c[1])
+		mounting := resourcetype.Container{Image: "a.org/b", Volumes: []string{name + ":/data"}}
+		if err := mounting.Validate("db"); err != nil || seen[name] {
+			t.Errorf("the name %s for %v is taken or invalid: %v", name, c, err)
+		}
+
+		seen[name] = true
 	}
 }
 

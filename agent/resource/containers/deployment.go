@@ -48,7 +48,7 @@ func (ct *container) deploy(ctx context.Context, want *resourcetype.Container) e
 	// The step may have failed because its time was over.
 	limit := rollbackMargin
 	if ct.Current != nil {
-		limit += ct.Current.Attributes.Timeout()
+		limit += ct.Current.startTimeout()
 	}
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
@@ -200,7 +200,10 @@ func (ct *container) startAndWait(ctx context.Context, v *version) error {
 	return ct.waitUntilReady(ctx, v)
 }
 
-// stop stops the unit, if systemd knows it.
+var errKilled = errors.New("it did not shut down in time and was killed, so it may have lost data: check its data, " +
+	"and apply again. To allow more time, add PodmanArgs=--stop-timeout=SECONDS to quadlet")
+
+// stop stops the unit, if systemd knows it. If that kills the container, stop sets ct.stopErr and succeeds.
 func (ct *container) stop(ctx context.Context) error {
 	unit, err := ct.unitState(ctx)
 	if err != nil || unit["ActiveState"] == "inactive" {
@@ -211,6 +214,16 @@ func (ct *container) stop(ctx context.Context) error {
 		return err
 	}
 
+	stopped, err := ct.unitState(ctx)
+	if err != nil {
+		return err
+	}
+
+	// 137 stands for SIGKILL. A unit that had no process still shows how its last one ended.
+	if unit["MainPID"] != "0" && (stopped["ExecMainStatus"] == "137" || stopped["Result"] == "timeout") {
+		ct.stopErr = errKilled
+	}
+
 	// A container that ends by a signal leaves its unit failed, and the machine degraded. A pattern need not match.
 	_, err = ct.run(ctx, "systemctl", "reset-failed", "--", unitName(ct.name)+"*")
 	return err
@@ -219,7 +232,7 @@ func (ct *container) stop(ctx context.Context) error {
 // waitUntilReady waits until the container that has just started as version v is healthy, or has run for minUptime if
 // it has no health check.
 func (ct *container) waitUntilReady(ctx context.Context, v *version) error {
-	deadline := time.Now().Add(v.Attributes.Timeout())
+	deadline := time.Now().Add(v.startTimeout())
 	last := new(liveState)
 	for {
 		live, err := ct.inspect(ctx)
@@ -234,7 +247,7 @@ func (ct *container) waitUntilReady(ctx context.Context, v *version) error {
 		case live.isReady():
 			return nil
 		case live.hasHealthCheck() && time.Now().After(deadline):
-			return fmt.Errorf("it was not healthy within %.0f seconds%s", v.Attributes.Timeout().Seconds(), quoteHealth(live))
+			return fmt.Errorf("it was not healthy within %.0f seconds%s", v.startTimeout().Seconds(), quoteHealth(live))
 		}
 
 		last = live

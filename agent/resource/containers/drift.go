@@ -168,8 +168,6 @@ func (ct *container) compareState(ctx context.Context) (finding, error) {
 		return differs("someone has replaced it with another container of that name"), nil
 	case live.Image != ct.Current.Image.ID:
 		return differs("it runs the image %.12s instead of %.12s", live.Image, ct.Current.Image.ID), nil
-	case live.State.Health.Status == "unhealthy":
-		return differs("its health check fails"), nil
 	}
 
 	if file, err := ct.findReplacedFile(live); err != nil {
@@ -189,11 +187,16 @@ func (ct *container) compareState(ctx context.Context) (finding, error) {
 		}
 	}
 
+	// A restart could interrupt a migration, and a short outage of a database would restart all of its clients.
+	if live.isUnhealthy() {
+		return finding{Diff: differs("its health check fails").Diff, remedy: wait}, nil
+	}
+
 	// A container that crashes again and again must not count as repaired whenever it has just started.
 	if !live.isReady() && (live.hasHealthCheck() || unit["NRestarts"] != "0") {
 		found := differs("it has started, but is not ready")
 		found.remedy = wait
-		found.Settle = ct.Current.Attributes.Timeout() + startMargin
+		found.Settle = ct.Current.startTimeout() + startMargin
 		return found, nil
 	}
 
@@ -203,7 +206,7 @@ func (ct *container) compareState(ctx context.Context) (finding, error) {
 // describeStop returns the finding for a container that does not run, or whose unit is not active.
 func (ct *container) describeStop(ctx context.Context, unit map[string]string, live *liveState) (found finding) {
 	if strings.HasPrefix(unit["SubState"], "auto-restart") {
-		found = differs("it has exited or failed its health check")
+		found = differs("it has exited")
 	} else {
 		found.Add("running", true, false)
 		if unit["Job"] != "" || unit["ActiveState"] == "deactivating" {
@@ -222,8 +225,8 @@ func (ct *container) describeStop(ctx context.Context, unit map[string]string, l
 
 // unitState returns properties of the container's unit.
 func (ct *container) unitState(ctx context.Context) (map[string]string, error) {
-	out, err := ct.run(ctx, "systemctl", "show", "--property=LoadState,ActiveState,SubState,Job,NRestarts",
-		"--", unitName(ct.name))
+	out, err := ct.run(ctx, "systemctl", "show",
+		"--property=LoadState,ActiveState,SubState,Job,NRestarts,MainPID,ExecMainStatus,Result", "--", unitName(ct.name))
 	properties := map[string]string{}
 	for line := range strings.SplitSeq(out, "\n") {
 		key, value, _ := strings.Cut(line, "=")

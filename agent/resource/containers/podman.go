@@ -87,12 +87,16 @@ type image struct {
 	Health healthCheck `json:"health,omitzero"`
 	// Volumes is a list of the paths for which the image asks for a volume.
 	Volumes []string `json:"volumes,omitempty"`
+
+	Entrypoint []string `json:"entrypoint,omitempty"`
+	Command    []string `json:"command,omitempty"`
 }
 
 // healthCheck is the definition of a health check, as Podman prints it.
 type healthCheck struct {
 	Test              []string
 	Interval, Timeout time.Duration
+	StartPeriod       time.Duration
 	Retries           int
 }
 
@@ -108,7 +112,10 @@ func (c *Type) inspectImage(ctx context.Context, nameOrID, name string) (image, 
 	var found []struct {
 		ID, Digest  string
 		Healthcheck healthCheck
-		Config      struct{ Volumes map[string]struct{} }
+		Config      struct {
+			Volumes         map[string]struct{}
+			Entrypoint, Cmd []string
+		}
 	}
 	if err := json.Unmarshal([]byte(out), &found); err != nil || len(found) != 1 {
 		return image{}, errors.New("podman image inspect printed no description of the image")
@@ -119,6 +126,9 @@ func (c *Type) inspectImage(ctx context.Context, nameOrID, name string) (image, 
 		Pinned:  name,
 		Health:  found[0].Healthcheck,
 		Volumes: slices.Sorted(maps.Keys(found[0].Config.Volumes)),
+
+		Entrypoint: found[0].Config.Entrypoint,
+		Command:    found[0].Config.Cmd,
 	}
 	if !strings.Contains(name, "@") {
 		img.Pinned = withoutTag(name) + "@" + found[0].Digest
@@ -231,10 +241,22 @@ type healthResult struct {
 func (s *liveState) isRunning() bool      { return s.State.Status == "running" }
 func (s *liveState) hasHealthCheck() bool { return s.Config.Healthcheck.exists() }
 
+// isUnhealthy reports whether the health check keeps failing, although the container is no longer starting.
+func (s *liveState) isUnhealthy() bool {
+	health := s.State.Health
+	if health.Status != "healthy" || len(health.Log) < healthRetries {
+		return health.Status == "unhealthy"
+	}
+
+	// Podman ignores failures for the whole start period, even after the check has passed.
+	recent := health.Log[len(health.Log)-healthRetries:]
+	return !slices.ContainsFunc(recent, func(r healthResult) bool { return r.ExitCode == 0 })
+}
+
 // isReady reports whether the container is healthy, or has run for long enough if it has no health check.
 func (s *liveState) isReady() bool {
 	if s.hasHealthCheck() {
-		return s.isRunning() && s.State.Health.Status == "healthy"
+		return s.isRunning() && s.State.Health.Status == "healthy" && !s.isUnhealthy()
 	}
 
 	// The clock may have been set back since the start.

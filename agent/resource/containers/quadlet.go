@@ -27,6 +27,9 @@ const (
 	header     = "# Managed by Muster.\n"
 	generator  = "/usr/lib/systemd/system-generators/podman-system-generator"
 
+	// stopTimeout is how many seconds a container gets to shut down. It is systemd's default, whereas Podman's is 10.
+	stopTimeout = "90"
+
 	// The defaults for a health check.
 	healthInterval = 10 * time.Second
 	healthTimeout  = 30 * time.Second
@@ -39,7 +42,9 @@ func environmentPath(name string) string { return quadletDir + unitPrefix + name
 
 // newVersion returns the version that runs an image with the attributes want.
 func newVersion(name string, want *resourcetype.Container, img image) *version {
-	return &version{Attributes: configurationOf(want), Image: img, Quadlet: quadletFor(name, want, img)}
+	v := &version{Attributes: configurationOf(want), Image: img}
+	v.Quadlet = v.renderQuadlet(name)
+	return v
 }
 
 // configurationOf returns the attributes whose change requires a restart.
@@ -50,8 +55,9 @@ func configurationOf(want *resourcetype.Container) resourcetype.Container {
 	return configuration
 }
 
-// quadletFor returns the content of a container's Quadlet file. want must be valid.
-func quadletFor(name string, want *resourcetype.Container, img image) string {
+// renderQuadlet returns the content of a container's Quadlet file. The version's attributes must be valid.
+func (v *version) renderQuadlet(name string) string {
+	want := &v.Attributes
 	lines := []string{
 		header + "[Unit]",
 		"Description=Container " + name + " from " + want.Image,
@@ -59,13 +65,14 @@ func quadletFor(name string, want *resourcetype.Container, img image) string {
 		"\n[Service]",
 		"Restart=always",
 		"RestartSec=5",
+		"TimeoutStopSec=15min", // only in case Podman hangs, because it enforces the stop timeout itself
 		"\n[Install]",
 		"WantedBy=multi-user.target",
 		"\n[Container]",
 		"ContainerName=" + name,
-		"Image=" + img.ID,
+		"Image=" + v.Image.ID,
 		"Pull=never",
-		"RunInit=true", // as process 1, most programs would ignore the signal to stop
+		"RunInit=" + strconv.FormatBool(!v.hasOwnInit()), // as process 1, most programs would ignore the signal to stop
 		"LogDriver=journald",
 		"EnvironmentFile=" + environmentPath(name),
 	}
@@ -78,13 +85,11 @@ func quadletFor(name string, want *resourcetype.Container, img image) string {
 		}
 	}
 
-	add("PodmanArgs", strings.Join(podmanOptions(want, img), " "))
+	add("PodmanArgs", strings.Join(v.podmanOptions(name), " "))
 	add("Network", want.Network)
 	add("PublishPort", want.Ports...)
 	add("Volume", want.Volumes...)
 
-	// Quadlet passes these values on to systemd, which would expand specifiers and variables.
-	literal := strings.NewReplacer("%", "%%", "$", "$$").Replace
 	var words []string
 	for _, word := range want.Command {
 		words = append(words, strconv.Quote(literal(word)))
@@ -93,8 +98,8 @@ func quadletFor(name string, want *resourcetype.Container, img image) string {
 	add("Exec", strings.Join(words, " "))
 
 	// The image's own check is repeated here, because Podman ignores the start period unless it gets a command too. It
-	// would then kill a container that starts slowly.
-	health := img.Health
+	// would then call a container unhealthy that only starts slowly.
+	health := v.Image.Health
 	if want.Health != "" {
 		health = healthCheck{Test: []string{"CMD-SHELL", want.Health}}
 	}
@@ -104,29 +109,38 @@ func quadletFor(name string, want *resourcetype.Container, img image) string {
 		add("HealthInterval", max(cmp.Or(health.Interval, healthInterval), time.Second).String())
 		add("HealthTimeout", max(cmp.Or(health.Timeout, healthTimeout), time.Second).String())
 		add("HealthRetries", strconv.Itoa(max(cmp.Or(health.Retries, healthRetries), 1)))
-		add("HealthStartPeriod", want.Timeout().String())
-		add("HealthOnFailure", "kill")
+		add("HealthStartPeriod", v.startTimeout().String())
 	}
 
 	return strings.Join(append(lines, want.Quadlet...), "\n") + "\n"
 }
 
+// literal escapes a value that Quadlet passes on to systemd, which would expand specifiers and variables.
+func literal(value string) string { return strings.NewReplacer("%", "%%", "$", "$$").Replace(value) }
+
+// hasOwnInit reports whether the container starts an init system that must be process 1, such as s6-overlay's /init.
+func (v *version) hasOwnInit() bool {
+	argv := slices.Concat(v.Image.Entrypoint, v.Attributes.Command, v.Image.Command)
+	return len(argv) > 0 && slices.Contains([]string{"init", "systemd", "openrc-init", "runit-init"}, path.Base(argv[0]))
+}
+
 // podmanOptions returns the options of podman run for which Quadlet has no suitable key.
-func podmanOptions(want *resourcetype.Container, img image) (options []string) {
-	// Early versions of Quadlet take a name in the key User for 0, and so run the container as root.
-	if want.User != "" {
-		options = append(options, "--user="+want.User)
+func (v *version) podmanOptions(name string) []string {
+	// Podman would create anonymous volumes, even inside other mounts, and delete their data at each restart.
+	options := []string{"--image-volume=ignore"}
+	for _, dir := range v.imageVolumePaths() {
+		options = append(options, strconv.Quote(literal("--volume="+imageVolumeName(name, dir)+":"+dir)))
 	}
 
-	// Podman would cover that part of the mount with an anonymous volume, and delete the data at each restart.
-	isInsideMount := func(dir string) bool {
-		return slices.ContainsFunc(want.Volumes, func(volume string) bool {
-			target := strings.Split(volume, ":")[1]
-			return strings.HasPrefix(path.Join("/", dir), path.Clean(target)+"/")
-		})
+	// The key StopTimeout needs Podman 5, and the option would override it.
+	setsTimeout := func(line string) bool { return strings.HasPrefix(line, "StopTimeout=") }
+	if !slices.ContainsFunc(v.Attributes.Quadlet, setsTimeout) {
+		options = append(options, "--stop-timeout="+stopTimeout)
 	}
-	if slices.ContainsFunc(img.Volumes, isInsideMount) {
-		options = append(options, "--image-volume=ignore")
+
+	// Early versions of Quadlet take a name in the key User for 0, and so run the container as root.
+	if v.Attributes.User != "" {
+		options = append(options, "--user="+v.Attributes.User)
 	}
 
 	return options

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/internal/resourcetype"
@@ -18,6 +19,10 @@ type container struct {
 	*Type
 	name string
 	record
+
+	// stopErr is errKilled after a stop has had to kill the container. It is reported when the work is done, so that the
+	// container doesn't stay down.
+	stopErr error
 }
 
 // record is what the agent remembers about a container. It contains secrets, so only root can read it.
@@ -41,6 +46,16 @@ type version struct {
 	Image      image                  `json:"image"`
 	// Quadlet is the content of the file. It is stored, so that an agent that writes it differently reports no drift.
 	Quadlet string `json:"quadlet"`
+}
+
+// startTimeout returns the time within which the version must become healthy. The image's start period can extend the
+// default, but not a timeout that the attributes specify.
+func (v *version) startTimeout() time.Duration {
+	if v.Attributes.StartTimeout != nil {
+		return v.Attributes.Timeout()
+	}
+
+	return max(v.Attributes.Timeout(), v.Image.Health.StartPeriod)
 }
 
 // recordDir is the directory of the records, among the editor's notes.
@@ -88,12 +103,11 @@ func (ct *container) save(ctx context.Context) error {
 func (r *record) exists() bool { return r.Current != nil || r.Changing }
 
 // noteUse remembers what a version needs, so that a purge can remove it.
-func (r *record) noteUse(v *version) {
-	_, volumes := v.Attributes.Sources()
-	r.Images = remember(r.Images, v.Image.ID)
-	r.Volumes = remember(r.Volumes, volumes...)
+func (ct *container) noteUse(v *version) {
+	ct.Images = remember(ct.Images, v.Image.ID)
+	ct.Volumes = remember(ct.Volumes, v.volumeNames(ct.name)...)
 	if network := v.namedNetwork(); network != "" {
-		r.Networks = remember(r.Networks, network)
+		ct.Networks = remember(ct.Networks, network)
 	}
 }
 

@@ -57,6 +57,9 @@ func (c *Type) Restore(_ context.Context, id string, r resource.Release) (resour
 
 	if r.Purge && len(ct.Images) > 0 {
 		plan.Detail = "with the volumes and images that no other container uses"
+		if len(ct.Volumes) > 0 {
+			plan.Detail += "; its volumes are " + strings.Join(ct.Volumes, ", ")
+		}
 	} else if !ct.exists() {
 		plan = resource.Plan{Effect: resource.Missing, Do: plan.Do}
 	}
@@ -101,6 +104,8 @@ func (ct *container) release(ctx context.Context, purge bool) error {
 		if err := ct.purge(ctx); err != nil {
 			return err
 		}
+	} else if ct.stopErr != nil {
+		return ct.stopErr
 	}
 
 	ct.paths.Set(ct.name, nil)
@@ -155,8 +160,7 @@ func (ct *container) neededByOthers() (needed record, err error) {
 		}
 
 		if v := other.Current; v != nil {
-			_, volumes := v.Attributes.Sources()
-			needed.Volumes = append(needed.Volumes, volumes...)
+			needed.Volumes = append(needed.Volumes, v.volumeNames(name)...)
 			needed.Networks = append(needed.Networks, v.namedNetwork())
 			needed.Images = append(needed.Images, v.Image.ID)
 		}
