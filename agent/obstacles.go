@@ -40,7 +40,7 @@ func (a *Agent) findObstacle(ctx context.Context, x expectation) error {
 	}
 
 	return caller{log: a.log, c: c, limit: checkTimeout}.guard(ctx, "check", func(ctx context.Context) error {
-		return corrector.CheckCorrection(ctx, x.Resource, a.ledger.Original(x.Type, x.Resource), a.ledger)
+		return corrector.CheckCorrection(ctx, x.Resource, x.Want, a.ledger.Original(x.Type, x.Resource), a.ledger)
 	})
 }
 

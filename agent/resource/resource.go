@@ -110,8 +110,8 @@ type Coupler interface {
 
 // Corrector is a resource type whose drift cannot always be corrected without harm.
 type Corrector interface {
-	// CheckCorrection returns why a correction must wait, or nil. found is the resource as the agent found it.
-	CheckCorrection(ctx context.Context, id string, found Original, copies Copies) error
+	// CheckCorrection returns why correcting to want must wait, or nil. found is the resource as the agent found it.
+	CheckCorrection(ctx context.Context, id string, want json.RawMessage, found Original, copies Copies) error
 }
 
 // Locator is a resource type whose ids do not name the files that it writes.

@@ -90,6 +90,7 @@ func TestContainerMayShutDownSlowlyAndAKillIsReported(t *testing.T) {
 	r.expect(slowDown, "OK")
 	apply := r.declareDatabase("1", "environment: {A: b}")
 	r.contains(r.musterFails(apply...), "was killed", "--stop-timeout")
+	r.waitMuster([]string{"drift", "list", host, "-o", "json"}, "a failed change has left another version in place")
 	r.expect(askRedis("get order")+"; podman exec db sh -c 'echo $A'", "paid\nb")
 
 	r.muster(apply...)

@@ -158,15 +158,23 @@ func (c *Type) Schedule(json.RawMessage) (interval, timeout time.Duration) {
 	return 30 * time.Second, 0
 }
 
-// CheckCorrection implements resource.Corrector. Waiting for a container to recover would use up the attempts, and
-// delay the change that fixes it.
-func (c *Type) CheckCorrection(ctx context.Context, id string, _ resource.Original, _ resource.Copies) error {
-	ct, err := c.load(id)
+// CheckCorrection implements resource.Corrector.
+func (c *Type) CheckCorrection(
+	ctx context.Context, id string, raw json.RawMessage, _ resource.Original, _ resource.Copies,
+) error {
+	raw, _ = resourcetype.CutSecrets(raw)
+	ct, want, err := c.open(id, raw)
 	if err != nil || ct.Current == nil {
 		return err
 	}
 
-	found, err := ct.compare(ctx, &ct.Current.Attributes)
+	// After a failed change, the agent still expects the previous version, which must not start on the new one's data.
+	if !compareAttributes(configurationOf(want), ct.Current.Attributes).Empty() {
+		return errors.New("a failed change has left another version in place: apply it again, or run muster revert")
+	}
+
+	// Waiting for the container to recover would use up the attempts, and delay the change that fixes it.
+	found, err := ct.compare(ctx, want)
 	if found.remedy == wait {
 		return errors.New("a running container is not restarted because of its health check")
 	}

@@ -332,7 +332,9 @@ func (c *Type) Paths(_ context.Context, id string) []string {
 }
 
 // CheckCorrection implements resource.Corrector. A playbook that only observes corrects nothing.
-func (c *Type) CheckCorrection(_ context.Context, id string, _ resource.Original, _ resource.Copies) error {
+func (c *Type) CheckCorrection(
+	_ context.Context, id string, _ json.RawMessage, _ resource.Original, _ resource.Copies,
+) error {
 	if c.load(id).Observes {
 		return errors.New("the playbook only observes: deploy with your controller, or remove observe")
 	}

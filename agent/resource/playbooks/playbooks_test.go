@@ -250,7 +250,7 @@ func TestObservingPlaybookChangesNothing(t *testing.T) {
 	p.expectDrift(`/same: content differs (+1 −1); role demo, task "Same" | ` + other)
 	p.expectFile("runs", "run\n")
 	p.expectFile("migrated", "missing")
-	p.contains(fmt.Sprint(p.CheckCorrection(t.Context(), id, resource.Original{}, nil)), "only observes")
+	p.contains(fmt.Sprint(p.CheckCorrection(t.Context(), id, nil, resource.Original{}, nil)), "only observes")
 
 	// The team's controller deploys.
 	waitFor := p.watch()

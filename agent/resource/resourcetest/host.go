@@ -147,5 +147,5 @@ func (r Installed) Drop(t *testing.T) {
 
 // CheckCorrection returns why a correction of the resource would wait.
 func (r Installed) CheckCorrection(t *testing.T) error {
-	return r.col.(resource.Corrector).CheckCorrection(t.Context(), r.id, r.release.Original, r.release.Copies)
+	return r.col.(resource.Corrector).CheckCorrection(t.Context(), r.id, nil, r.release.Original, r.release.Copies)
 }

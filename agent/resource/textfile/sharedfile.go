@@ -68,7 +68,7 @@ func (e *Editor) waitUntilClosed(ctx context.Context, p Part) error {
 //
 // A correction is the agent's automatic repair of drift. found is the resource as it was recorded.
 func (c *Type[A]) CheckCorrection(
-	ctx context.Context, id string, found resource.Original, copies resource.Copies,
+	ctx context.Context, id string, _ json.RawMessage, found resource.Original, copies resource.Copies,
 ) error {
 	r, err := c.load(resource.Release{History: resource.History{Original: found}, Copies: copies})
 	if err != nil {
