@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/cause"
+	"github.com/muster-hq/muster/agent/health"
 	"github.com/muster-hq/muster/agent/inventory"
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/once"
@@ -108,6 +109,7 @@ type Agent struct {
 	ledger       *ownership.Ledger
 	contents     *contents
 	risky        *risky.Machine
+	health       *health.Monitor // nil if the machine has no service manager, or is simulated
 	link         link
 	clock        *clock
 	locks        *locks
@@ -246,7 +248,8 @@ func Open(o Options) (*Agent, error) {
 		a.types[c.Name()] = c
 	}
 
-	// These two need the resource types.
+	// These need the resource types.
+	a.openHealth()
 	a.watches = newWatches(a)
 	a.executions = newExecutions(a, o.Supervisors)
 	return a, nil
@@ -286,6 +289,7 @@ func (a *Agent) Run(ctx context.Context) error {
 
 	// The half-finished work of an interrupted order is not drift, so wait until its checks are suspended.
 	<-checksMayStart
+	wg.Go(func() { a.watchHealth(ctx) })
 	a.watches.run(ctx) // blocks until ctx ends
 	wg.Wait()
 	a.enforcer.close()

@@ -12,6 +12,7 @@ import (
 
 	jsonv2 "github.com/go-json-experiment/json"
 
+	"github.com/muster-hq/muster/agent/health"
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/ownership"
 	"github.com/muster-hq/muster/agent/resource"
@@ -32,8 +33,9 @@ import (
 //  4. It runs the steps in sequence. A step that has to change the machine journals a "begun" record first and its
 //     outcome afterward. A step that finds nothing to do normally writes nothing, so an unchanged order costs only a
 //     few disk syncs however long it is.
-//  5. It stores the new expectations (the desired states to watch), and then journals the result, which the outbox
-//     sends until the orchestrator confirms it.
+//  5. It waits until the services that the order has touched work, and otherwise reverts the order (verdict.go).
+//  6. It reports the drift that is left, stores the new expectations (the desired states to watch), and then journals
+//     the result, which the outbox sends until the orchestrator confirms it.
 //
 // After a crash, the same code runs the order again from its first step. Steps with a journaled outcome reuse it. The
 // step that had begun either runs again, if it is idempotent, or asks its resource type whether it took effect. All
@@ -99,10 +101,13 @@ type execution struct {
 	expired bool           // the order was too old to start
 	closed  string         // why the order cannot run, such as that the orchestrator closed it
 
-	trial    *risky.Trial      // nil unless a step is risky
+	trial    *risky.Trial      // nil if the order cannot be reverted
 	owned    *ownership.Change // records and restores the original states of resources
 	failures int               // number of steps with an error
 	remarks  int               // number of releases that explained why their resource stays
+
+	newChecks map[int]bool     // the steps that give a service another health check
+	unready   []health.Problem // of the container at which the order has stopped
 
 	startedBy map[string]int // for each service with a handler that this order has started, the number of that step
 
@@ -141,8 +146,10 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, allowChecks fun
 		return ex.observe(ctx)
 	}
 
-	// If a step could cut the machine off, the order runs as a trial, which endTrial keeps or reverts as a whole.
-	ex.openTrial(fmt.Sprint("change ", p.Order.ChangeNum))
+	// If a step could cut the machine off or break a service, the order runs as a trial, which conclude keeps or reverts
+	// as a whole.
+	ex.findNewChecks()
+	ex.openTrial(fmt.Sprint("change ", p.Order.ChangeNum), ex.isFirstInstallation())
 
 	// Keep the agent's own work from being named as the cause of drift.
 	doneWorking := a.causes.Working()
@@ -164,13 +171,7 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, allowChecks fun
 		}
 	}
 
-	if ex.trial != nil {
-		if err := ex.endTrial(ctx); err != nil {
-			return err
-		}
-	}
-
-	return ex.finish(ctx)
+	return ex.finish(ctx, resumeChecks)
 }
 
 // resumeStep returns the outcome that a step had before the agent restarted, or else runs the step. It returns
@@ -201,25 +202,23 @@ func (ex *execution) afterStep(
 	}
 
 	s := ex.steps[num]
-	mayHaveChanged := result.Changed || result.Status == wire.StatusError
 
-	// A step may still be reverted if its order is risky and so runs as a trial, or if it removed a resource to make room
+	// A step may still be reverted if its order runs as a trial, or if it removed a resource to make room
 	// for a replacement that may yet fail. The watched state then changes only when the order ends.
 	if ex.trial == nil && !s.awaitsSuccessor() {
 		if err := ex.a.updateWatch(ctx, s, result.Status); err != nil {
 			return err
 		}
 
-		resumeChecks(num, mayHaveChanged)
-		ex.a.recheckDriftedRunner(ctx, s)
+		resumeChecks(num, false) // finish checks it
 	}
 
-	if mayHaveChanged {
+	if result.Changed || result.Status == wire.StatusError {
 		ex.a.log.Info("a step ended", "order", ex.order.ID, "change", ex.order.ChangeNum, "step", num,
 			"collection", s.Type, "resource", s.Resource, "status", result.Status, "changed", result.Changed)
 	}
 
-	return nil
+	return ex.awaitContainer(ctx, s)
 }
 
 // load sets ex.steps once everything that the order needs is on disk: its catalogs (lists of steps) and file contents.
@@ -242,7 +241,7 @@ func (ex *execution) load(ctx context.Context, allowChecks func()) error {
 
 		if len(missing) == 0 {
 			ex.steps = steps
-			ex.addCommands() // fills in the arguments of the steps that run commands
+			ex.addArguments()
 			return nil
 		}
 
@@ -459,6 +458,7 @@ func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 		for reported := 0; sleep.For(ctx, progressInterval); {
 			if r := ex.result(); len(r.Outcomes) > reported {
 				reported = len(r.Outcomes)
+				r.Reached = reported
 				if final := ex.finalSteps(); final < reported {
 					r.Outcomes = r.Outcomes[:final]
 					r.Times = nil
@@ -476,19 +476,58 @@ func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 	}
 }
 
-// finish completes an order after its last step. It updates the records of how the agent first found each resource,
-// stores the desired states to watch, and journals the result, which the outbox then sends. The result is written last:
-// if the agent dies earlier, the order is still open and finish runs again.
-func (ex *execution) finish(ctx context.Context) error {
+// finish completes an order after its last step. It keeps or reverts the order, updates the records of how the agent
+// first found each resource, and journals the result, which the outbox then sends. The result is written last: if the
+// agent dies earlier, the order is still open and finish runs again.
+func (ex *execution) finish(ctx context.Context, resumeChecks func(i int, check bool)) error {
+	v, err := ex.conclude(ctx, ex.a.reachBus)
+	if err != nil {
+		return err
+	}
+
 	if ex.a.inventory != nil {
 		ex.a.inventory.Refresh() // the order may have changed packages or plugins
+	}
+
+	if err := ex.endWatches(ctx); err != nil {
+		return err
 	}
 
 	if err := ex.saveOriginals(ctx); err != nil {
 		return err
 	}
 
+	// Until here, a step with a broken service had to count as applied, or the agent would bring back the old version.
+	ex.markUnhealthy(v)
+	if err := ex.reportDrift(ctx); err != nil {
+		return err
+	}
+
+	resumeChecks(-1, false)
 	return ex.storeResult(ctx)
+}
+
+// reportDrift checks the order's resources whose last report may be outdated. The outbox delivers their alerts before
+// the result.
+func (ex *execution) reportDrift(ctx context.Context) error {
+	for _, s := range ex.steps {
+		r := ex.results[s.num]
+		mayHaveChanged := r.Changed || (r.Status != wire.StatusOK && r.Status != wire.StatusSkipped)
+		hasDrift := ex.a.journal.LastAlert(s.Type, s.Resource) != ""
+		if ex.a.healthFailure(s.Type, s.Resource) != "" {
+			ex.a.probe(ctx, s.Type, s.Resource)
+		}
+
+		if mayHaveChanged || hasDrift || s.Type == resourcetype.Playbooks {
+			ex.a.checkNow(ctx, s.Type, s.Resource)
+		}
+	}
+
+	if ctx.Err() != nil {
+		return errStopping
+	}
+
+	return nil
 }
 
 // storeResult stores the desired states to watch, and then journals the order's result.

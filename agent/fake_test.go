@@ -515,6 +515,13 @@ func (s *testAgent) outcome(id string) map[int]wire.StepResult {
 	s.t.Helper()
 	out := map[int]wire.StepResult{}
 	poll.Until(s.t, "the result of "+id, func() bool {
+		// A result waits for the receipts of the alerts before it.
+		for _, m := range s.publisher.alerts() {
+			if r := s.agent.journal.Result(id); r != nil && m.alert.Sequence < r.Sequence {
+				s.receipt(m.alert.Sequence)
+			}
+		}
+
 		for _, r := range s.publisher.results() {
 			if r.Order != id {
 				continue

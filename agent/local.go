@@ -11,7 +11,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"time"
 
@@ -30,6 +29,7 @@ type Local struct {
 	managed func() (map[string]string, error)
 	ex      *execution
 	pending bool // the journal has the order
+	isFirst bool // no earlier run has installed the application
 }
 
 // LocalOptions configures OpenLocal.
@@ -144,8 +144,9 @@ func WantOf(s wire.Step) json.RawMessage {
 	return withDigest(s.Want, s.Content)
 }
 
-// Begin starts a catalog. Call Pass or Run for each step in turn, and then Finish.
-func (l *Local) Begin(steps []wire.Step) {
+// Begin starts a catalog. Call Pass or Run for each step in turn, and then Conclude and Finish.
+func (l *Local) Begin(steps []wire.Step, isFirstInstallation bool) {
+	l.isFirst = isFirstInstallation
 	l.ex = &execution{a: l.a, steps: make([]step, len(steps))}
 	for i, s := range steps {
 		s.Want = WantOf(s)
@@ -153,19 +154,19 @@ func (l *Local) Begin(steps []wire.Step) {
 		l.ex.steps[i] = step{Step: s, num: i}
 	}
 
-	markUnjournaled(l.ex.steps)
-	l.ex.addCommands()
+	if !l.ex.needsTrial(l.isFirst) {
+		markUnjournaled(l.ex.steps)
+	}
+
+	l.ex.addArguments()
+	l.ex.findNewChecks()
 	l.ex.owned = l.ex.newChange() // its Begin is never called, because standalone runs have no uninstall
 }
 
-// markUnjournaled marks the steps that write a file on which no restart, handler or rollback depends. A file is
+// markUnjournaled marks the steps that write a file on which no restart or handler depends. A file is
 // replaced atomically, and the run after a crash compares all files again, so it has nothing to learn from the journal
 // about such a step.
 func markUnjournaled(steps []step) {
-	if slices.ContainsFunc(steps, func(s step) bool { return s.Risky != nil }) {
-		return
-	}
-
 	for i, s := range steps {
 		isFile := s.Type == filesType && s.Verb == wire.VerbApply
 		steps[i].unjournaled = isFile && len(s.Notifies) == 0 && s.Handles == "" && len(s.Restart) == 0
@@ -206,7 +207,11 @@ func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
 
 	r, err := l.ex.runStep(ctx, s.num)
 	l.ex.record(r)
-	return r, err
+	if err != nil {
+		return r, err
+	}
+
+	return r, l.ex.awaitContainer(ctx, *s)
 }
 
 // accept journals the catalog as an order. It is delayed until a step needs the journal, so that a catalog with nothing
@@ -226,7 +231,7 @@ func (l *Local) accept() error {
 
 	l.ex.order = wire.Order{ID: rand.Text(), Sequence: l.a.journal.Fence().Sequence + 1, Catalogs: []wire.Catalog{catalog}}
 	l.pending = true
-	l.ex.openTrial("the change")
+	l.ex.openTrial("the change", l.isFirst)
 	return l.a.journal.Accept(l.ex.order, l.a.clock.lastSeen())
 }
 
@@ -241,18 +246,26 @@ func (l *Local) RecoverRisky(ctx context.Context) (report string, err error) {
 	return l.a.risky.Open(next.Order.ID, "", nil).Report, nil
 }
 
-// Confirm undoes a risky change if a step has failed or a check does not pass. It returns the report, or "" if the
-// change stays. Call it before Finish.
-func (l *Local) Confirm(ctx context.Context) (report string, err error) {
-	if l.ex.trial == nil {
-		return "", nil
+// Conclusion is the outcome of a catalog as a whole. It is zero if the change stays and the services work.
+type Conclusion struct {
+	Undone    string // the report of a rollback
+	Unhealthy string // why the services don't work, if the change stays anyway
+}
+
+// Conclude waits for the services that the steps have touched, and for the checks of risky steps. It reverts the change
+// under the same conditions as for an order.
+func (l *Local) Conclude(ctx context.Context) (Conclusion, error) {
+	v, err := l.ex.conclude(ctx, nil)
+	switch {
+	case err != nil && l.ex.trial != nil && l.ex.trial.Pending():
+		return Conclusion{}, fmt.Errorf("the risky change was not confirmed, and is undone when its time is over: %w", err)
+	case err != nil:
+		return Conclusion{}, fmt.Errorf("the services were not checked, so apply again: %w", err)
+	case l.ex.isUndone():
+		return Conclusion{Undone: l.ex.results[l.ex.trial.Step].Error}, nil
 	}
 
-	if err := l.ex.trial.End(ctx, l.ex.failureReason(), nil); err != nil {
-		return "", fmt.Errorf("the risky change was not confirmed, and is undone when its time is over: %w", err)
-	}
-
-	return l.ex.trial.Report, nil
+	return Conclusion{Unhealthy: l.ex.unhealthyReason(v)}, nil
 }
 
 // Finish ends the catalog.

@@ -112,17 +112,17 @@ func (ex *execution) followsStart(handler step) bool {
 	})
 }
 
-// addCommands fills in the arguments of the steps that run a command resource. They are the command's desired state,
+// addArguments fills in the arguments of the actions on commands and services. They are the resource's desired state,
 // from an earlier step of this order or else from the stored expectation.
-func (ex *execution) addCommands() {
+func (ex *execution) addArguments() {
 	applied := map[string]json.RawMessage{}
 	for i := range ex.steps {
 		switch s := &ex.steps[i]; {
-		case s.Type != resourcetype.Commands:
+		case s.Type != resourcetype.Commands && s.Type != servicesType:
 		case s.Verb == wire.VerbApply:
-			applied[s.Resource] = s.Want
+			applied[journal.Key(s.Type, s.Resource)] = s.Want
 		case s.Verb == wire.VerbAct:
-			s.Args = applied[s.Resource]
+			s.Args = applied[journal.Key(s.Type, s.Resource)]
 			if s.Args == nil {
 				s.Args = ex.a.store.want(s.Type, s.Resource)
 			}

@@ -203,5 +203,5 @@ func (u observedUpdates) Read(ctx context.Context, refresh bool) patch.Updates {
 		}
 	}
 
-	return u.Patcher.Read(ctx, refresh)
+	return u.agent.withBrokenServices(ctx, u.Patcher.Read(ctx, refresh))
 }

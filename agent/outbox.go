@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -34,7 +35,7 @@ type outbox struct {
 
 	mu       sync.Mutex
 	attempts map[uint64]attempt
-	withheld bool              // an alert waits for the receipt of an earlier one
+	withheld bool              // a message waits for the receipt of an earlier alert
 	resend   []wire.Result     // confirmed results whose order was delivered again
 	progress *wire.Result      // of the running order, not sent yet
 	request  *wire.Fetch       // not sent yet
@@ -159,6 +160,12 @@ func (o *outbox) takeDue(now time.Time) (due []journal.Message, next time.Time) 
 			alerted[key] = true
 		}
 
+		// The orchestrator judges a host when its result arrives, so it must have the drift that the order has left.
+		if m.Result != nil && len(alerted) > 0 {
+			o.withheld = true
+			continue
+		}
+
 		at := o.attempts[m.Sequence()]
 		if !at.next.After(now) {
 			due = append(due, m)
@@ -174,7 +181,7 @@ func (o *outbox) takeDue(now time.Time) (due []journal.Message, next time.Time) 
 
 	o.attempts = attempts
 	for _, r := range o.resend {
-		if _, waiting := attempts[r.Sequence]; !waiting {
+		if !slices.ContainsFunc(unconfirmed, func(m journal.Message) bool { return m.Sequence() == r.Sequence }) {
 			due = append(due, journal.Message{Result: &r})
 		}
 	}

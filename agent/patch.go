@@ -38,9 +38,7 @@ type Patcher interface {
 	Reboot(ctx context.Context) error
 	// WaitForBoot returns when the machine has started its services.
 	WaitForBoot(ctx context.Context)
-	// BeginTurn records which services run, once for each order.
-	BeginTurn(ctx context.Context, order string) error
-	// Verify returns an error if such a service no longer works or a package is unfinished, and otherwise a summary.
+	// Verify returns an error if a package is unfinished, and otherwise a summary.
 	Verify(ctx context.Context) (string, error)
 }
 
@@ -96,7 +94,12 @@ func (ex *execution) runPatchStep(ctx context.Context, s step, begun *journal.Be
 		return nil
 	}
 
-	if err := ex.a.patcher.BeginTurn(ctx, ex.order.ID); err != nil {
+	// A host that was offline may get its order before its services have started.
+	if s.num == 0 && begun == nil {
+		ex.a.patcher.WaitForBoot(ctx)
+	}
+
+	if err := ex.recordServices(ctx, s); err != nil {
 		return failUnlessStopping(ctx, r, err)
 	}
 
@@ -113,8 +116,8 @@ func (ex *execution) runPatchStep(ctx context.Context, s step, begun *journal.Be
 	return ex.verify(ctx, s, r)
 }
 
-// verify runs the step that ends a patch or a reboot. It fails if the machine no longer works, or if the package
-// manager has kept back a security update.
+// verify runs the step that ends a patch or a reboot. It fails if a package is unfinished, or if the package manager
+// has kept back a security update. conclude judges the services, as for any order.
 func (ex *execution) verify(ctx context.Context, s step, r *wire.StepResult) error {
 	args, err := patch.ParseVerify(s.Args)
 	if err != nil {
@@ -386,4 +389,21 @@ func (ex *execution) requestReboot(ctx context.Context, s step, note *rebootNote
 	}
 
 	return err
+}
+
+// withBrokenServices returns the inventory document "updates" with the services that a patch or a reboot has broken.
+func (a *Agent) withBrokenServices(ctx context.Context, doc patch.Updates) patch.Updates {
+	if a.health == nil {
+		return doc
+	}
+
+	var byReboot bool
+	doc.Broken, byReboot = a.health.StillBroken(ctx, "")
+
+	// This keeps the host in the selection reboot:required, so that repeating a reboot doesn't pass over it.
+	if byReboot {
+		doc.Reboot = append(slices.Clip(doc.Reboot), "services have not come back from the last reboot")
+	}
+
+	return doc
 }

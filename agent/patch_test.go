@@ -22,7 +22,6 @@ type FakePatcher struct {
 
 func (*FakePatcher) SetDeclared(func() map[string]json.RawMessage) {}
 func (*FakePatcher) Read(context.Context, bool) patch.Updates      { return patch.Updates{} }
-func (*FakePatcher) BeginTurn(context.Context, string) error       { return nil }
 func (*FakePatcher) Verify(context.Context) (string, error)        { return "", nil }
 func (p *FakePatcher) RebootReasons() []string                     { return p.reasons }
 func (*FakePatcher) WaitForBoot(context.Context)                   {}

@@ -30,15 +30,6 @@ func (a *Agent) applyLimit(c resource.Type, want json.RawMessage) time.Duration 
 	return a.stepTimeout
 }
 
-// recheckDriftedRunner checks a playbook that had drifted before its step. The check takes long enough for the order's
-// result to overtake it, and a successful change would then end with a host that still looks drifted.
-func (a *Agent) recheckDriftedRunner(ctx context.Context, s step) {
-	w := a.watches.get(s.Type)
-	if w != nil && isRunner(w.c) && a.journal.LastAlert(s.Type, s.Resource) != "" {
-		w.check(ctx, s.Resource)
-	}
-}
-
 // treeContents returns the digests of the files in the tree of a playbook, whose content is the tree's manifest. It
 // returns nil for other kinds of resources. The playbook itself reports a manifest that cannot be read.
 func (a *Agent) treeContents(kind, content string) []string {

@@ -18,17 +18,24 @@ import (
 // outcome is not reported.
 func (s step) awaitsSuccessor() bool { return s.Verb == wire.VerbRelease && s.Successor != "" }
 
-// finalSteps returns how many of the first steps have an outcome that cannot change any more.
+// finalSteps returns how many of the first steps have an outcome that cannot change any more. The last step is never
+// among them, because the orchestrator would take the order for finished.
 func (ex *execution) finalSteps() int {
 	if ex.trial != nil {
 		return 0
 	}
 
-	if first := slices.IndexFunc(ex.steps, step.awaitsSuccessor); first >= 0 {
-		return first
+	final := ex.order.Steps() - 1
+	if ex.a.health != nil {
+		final = ex.defaultCulprit()
 	}
 
-	return ex.order.Steps()
+	mayChange := func(s step) bool { return s.awaitsSuccessor() || ex.a.declarerOf(s.Type) != nil }
+	if first := slices.IndexFunc(ex.steps, mayChange); first >= 0 {
+		return min(first, final)
+	}
+
+	return final
 }
 
 // markFailedReplacements runs after the last step of an order. It finds the steps that released (removed) a resource to

@@ -82,11 +82,16 @@ func (a *Agent) completeRestarts(ctx context.Context, c *riskyCorrection) {
 }
 
 func (a *Agent) endCorrection(ctx context.Context, t *risky.Trial, failure string) error {
+	var reach func(context.Context) error
 	if strings.HasPrefix(t.ID, connectedTrial) {
-		return a.endTrial(ctx, t, failure, a.reachBus)
+		reach = a.reachBus
 	}
 
-	return a.endTrial(ctx, t, failure, nil)
+	if err := a.confirm(ctx, t, failure, reach); err != nil {
+		return err
+	}
+
+	return a.endTrial(ctx, t, risky.Rejection{})
 }
 
 // runRepair calls change to carry out a repair of drift. want is the desired state to apply, the arguments of a

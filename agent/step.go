@@ -104,7 +104,7 @@ func (ex *execution) prepareApply(
 	// A check that fails does not fail the step. The apply is attempted anyway, and reports its own error.
 	diff, err := call.check(ctx, s.Resource, s.Want)
 	note.Changes = err != nil || !diff.Empty() || isRunner(call.c)
-	if !note.Changes && !needsRestart {
+	if !note.Changes && !needsRestart && !diff.IsUncertain {
 		// Nothing has to change, but some resource types must still record that this resource declares an item, such as an
 		// SSH key, so that other resources do not remove it.
 		if err := call.claim(ctx, s.Resource, s.Want); err != nil {
@@ -154,7 +154,7 @@ func declaresRunning(want json.RawMessage) bool {
 func (ex *execution) restart(
 	ctx context.Context, call caller, s step, begun *journal.Begun, note stepNote, r *wire.StepResult,
 ) error {
-	action := resource.Action{Verb: "restart"}
+	action := resource.Action{Verb: "restart", Args: s.Want}
 	if begun != nil && note.Restarting {
 		if done, err := call.done(ctx, s.Resource, action, begun.At); err == nil && done {
 			r.Changed = true
@@ -175,6 +175,10 @@ func (ex *execution) restart(
 	}
 
 	ex.a.enforcer.forgetFailedRestart(s.Resource)
+	if !r.Changed && s.Verb == wire.VerbApply {
+		r.Output = asJSON(resource.Output{Stdout: resourcetype.Restarted}, r)
+	}
+
 	r.Changed = true
 	return nil
 }
@@ -258,6 +262,10 @@ func (ex *execution) desiredDigest(s step) string {
 func (ex *execution) begin(ctx context.Context, s step, note any) error {
 	if s.unjournaled {
 		return nil
+	}
+
+	if err := ex.recordServices(ctx, s); err != nil {
+		return err
 	}
 
 	if err := ex.recordForUndo(ctx, s); err != nil {

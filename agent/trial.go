@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/muster-hq/muster/agent/journal"
@@ -42,10 +43,10 @@ func (a *Agent) recoverTrial(ctx context.Context) error {
 	return a.endCorrection(ctx, a.risky.Open(id, last.Title, nil), "")
 }
 
-// openTrial starts or resumes a trial if the order has risky steps. A trial reverts the whole order unless the machine
-// still works afterward. See package risky.
-func (ex *execution) openTrial(title string) {
-	if ex.steps != nil && !slices.ContainsFunc(ex.steps, func(s step) bool { return s.Risky != nil }) {
+// openTrial starts or resumes a trial if the order has risky steps, or may break a service that an earlier order has
+// installed. A trial reverts the whole order unless the machine still works afterward. See package risky.
+func (ex *execution) openTrial(title string, isFirstInstallation bool) {
+	if ex.steps != nil && !ex.needsTrial(isFirstInstallation) {
 		return
 	}
 
@@ -59,7 +60,24 @@ func (ex *execution) openTrial(title string) {
 
 	ex.trial = ex.a.risky.Open(ex.order.ID, title, services)
 	ex.trial.Canceled = func() bool { return ex.a.journal.Canceled(ex.order.ID) }
+	ex.trial.IsSafe = !slices.ContainsFunc(ex.steps, step.isRisky)
 	ex.failed = ex.trial.Reason != ""
+}
+
+func (s step) isRisky() bool { return s.Risky != nil }
+
+func (ex *execution) needsTrial(isFirstInstallation bool) bool {
+	mayBreakService := ex.a.health != nil && !isFirstInstallation && slices.ContainsFunc(ex.steps, step.mayTouchService)
+	return (mayBreakService && !ex.isPatch()) || slices.ContainsFunc(ex.steps, step.isRisky)
+}
+
+// isFirstInstallation reports whether the agent knows none of the order's applications and resources.
+func (ex *execution) isFirstInstallation() bool {
+	owners := ex.owners()
+	isKnown := slices.ContainsFunc(ex.steps, func(s step) bool { return ex.a.store.want(s.Type, s.Resource) != nil })
+	return !isKnown && !slices.ContainsFunc(ex.a.store.all(), func(x expectation) bool {
+		return owners[x.Origin.Application]
+	})
 }
 
 // dispatchGuarded wraps dispatchStep for two special cases. A step that stops the agent's own service is left for the
@@ -104,16 +122,26 @@ func (ex *execution) caller(c resource.Type, s step) caller {
 	return call
 }
 
-// recordForUndo records what a step of a risky order is going to change. Errors wrap risky.ErrNotBegun.
+// recordForUndo records what a step of a trial is going to change. In a risky order, errors wrap risky.ErrNotBegun. Any
+// other order waits for a full disk, as it does for its journal.
 func (ex *execution) recordForUndo(ctx context.Context, s step) error {
 	if ex.trial == nil {
 		return nil
 	}
 
-	err := risky.ErrNotBegun // remains after a panic
-	ex.guard(ctx, func(ctx context.Context) {
-		err = ex.trial.Before(ctx, s.num, s.Step, ex.a.store.want(s.Type, s.Resource))
-	})
+	record := func() error {
+		err := risky.ErrNotBegun // remains after a panic
+		ex.guard(ctx, func(ctx context.Context) {
+			err = ex.trial.Before(ctx, s.num, s.Step, ex.a.store.want(s.Type, s.Resource))
+		})
+		return err
+	}
+
+	err := record()
+	if ex.trial.IsSafe && errors.Is(err, syscall.ENOSPC) {
+		return ex.a.retryWrite(ctx, record)
+	}
+
 	return err
 }
 
@@ -153,15 +181,9 @@ func (ex *execution) canWaitForRetry(num int) bool {
 	})
 }
 
-// endTrial keeps or reverts a risky order after its last step. The expectations are updated only if the change is kept.
-func (ex *execution) endTrial(ctx context.Context) error {
-	a := ex.a
-	if err := a.endTrial(ctx, ex.trial, ex.failureReason(), a.reachBus); err != nil {
-		return err
-	}
-
-	if ex.trial.Report != "" {
-		ex.markUndone()
+// endWatches updates the expectations of an order that ran as a trial, unless it was reverted.
+func (ex *execution) endWatches(ctx context.Context) error {
+	if ex.trial == nil || ex.isUndone() {
 		return nil
 	}
 
@@ -170,7 +192,7 @@ func (ex *execution) endTrial(ctx context.Context) error {
 			continue
 		}
 
-		if err := a.updateWatch(ctx, s, ex.results[i].Status); err != nil {
+		if err := ex.a.updateWatch(ctx, s, ex.results[i].Status); err != nil {
 			return err
 		}
 	}
@@ -178,10 +200,16 @@ func (ex *execution) endTrial(ctx context.Context) error {
 	return nil
 }
 
-// endTrial calls Trial.End until the decision is on disk or the agent stops.
-func (a *Agent) endTrial(ctx context.Context, t *risky.Trial, failure string, reach func(context.Context) error) error {
+func (ex *execution) isUndone() bool { return ex.trial != nil && ex.trial.Report != "" }
+
+// confirm calls Trial.Confirm until the decision is on disk or the agent stops. t may be nil.
+func (a *Agent) confirm(ctx context.Context, t *risky.Trial, failure string, reach func(context.Context) error) error {
+	if t == nil {
+		return nil
+	}
+
 	err := a.retryWrite(ctx, func() error {
-		err := t.End(ctx, failure, reach)
+		err := t.Confirm(ctx, failure, reach)
 		if ctx.Err() == nil {
 			return err
 		}
@@ -199,9 +227,18 @@ func (a *Agent) endTrial(ctx context.Context, t *risky.Trial, failure string, re
 	return err
 }
 
-// markUndone replaces the results of an order that was reverted. Steps that could not be reverted get an error, and the
-// first step carries the report of the rollback.
-func (ex *execution) markUndone() {
+// endTrial calls Trial.End until the decision is on disk or the agent stops. t may be nil.
+func (a *Agent) endTrial(ctx context.Context, t *risky.Trial, rejection risky.Rejection) error {
+	if t == nil {
+		return nil
+	}
+
+	return a.retryWrite(ctx, func() error { return t.End(ctx, rejection) })
+}
+
+// markUndone replaces the results of an order that was reverted. Steps that could not be reverted get an error, and one
+// step carries the report of the rollback. aftermath is added to the report's first line.
+func (ex *execution) markUndone(aftermath string) {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
 
@@ -216,7 +253,7 @@ func (ex *execution) markUndone() {
 		}
 	}
 
-	ex.results[0].Error = ex.trial.Report
 	summary, _, _ := strings.Cut(ex.trial.Report, "\n")
-	ex.a.log.Warn("a risky change failed", "change", ex.order.ChangeNum, "outcome", summary)
+	ex.results[ex.trial.Step].Error = summary + aftermath + strings.TrimPrefix(ex.trial.Report, summary)
+	ex.a.log.Warn("a change failed", "change", ex.order.ChangeNum, "outcome", summary+aftermath)
 }

@@ -53,7 +53,7 @@ func TestFailedDownloadIsReportedAfterItsOrderIsUndone(t *testing.T) {
 	}
 
 	fail(&ex.results[1], fmt.Errorf("package shop: %w", resource.DownloadError(io.ErrUnexpectedEOF)))
-	ex.markUndone()
+	ex.markUndone("")
 	result := ex.result()
 	if steps := result.StepResults(); steps[0].DownloadFailed || !steps[1].DownloadFailed {
 		t.Errorf("the results are %+v, want a failed download in the second", steps)

@@ -302,6 +302,9 @@ func (w *watch) check(ctx context.Context, id string) {
 		found = foundDrift
 	}
 
+	// The enforcer doesn't learn about this drift, because a restart won't help a service whose database is down.
+	w.a.addHealth(x, &d)
+
 	if e, ok := w.c.(resource.Explainer); ok && !d.Empty() && !w.a.isOffLimits(w.c, x.Want) {
 		resource.Explain(ctx, e, id, x.Want, d.Observed)
 	}
@@ -441,7 +444,9 @@ func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) erro
 			return fmt.Errorf("encode the observed state: %w", err)
 		}
 
-		sum := sha256.Sum256(slices.Concat(alert.Expected, []byte{0}, alert.Observed, fmt.Append(nil, alert.Correction)))
+		// The orchestrator deletes drift with its application, so an application that takes a resource over reports again.
+		rest := fmt.Append(nil, alert.Correction, x.Origin.Application)
+		sum := sha256.Sum256(slices.Concat(alert.Expected, []byte{0}, alert.Observed, rest))
 		digest = hex.EncodeToString(sum[:16])
 		if digest == lastDigest {
 			w.updateTimes(x.Resource, (*changeTimes).reported)

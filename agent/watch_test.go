@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -36,6 +37,37 @@ func withVirtualTime(t *testing.T, f func(t *testing.T, s *testAgent)) {
 func advanceTime(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
+}
+
+func TestResultWaitsUntilTheEndOfTheDriftIsConfirmed(t *testing.T) {
+	t.Parallel()
+	withVirtualTime(t, func(t *testing.T, s *testAgent) {
+		s.files.set("/a", "2")
+		advanceTime(time.Second)
+		s.receipt(s.publisher.alerts()[0].alert.Sequence)
+
+		hasResult := func() bool {
+			return slices.ContainsFunc(s.publisher.results(), func(r wire.Result) bool { return r.Order == "order-2" })
+		}
+
+		// An order that is delivered again doesn't get its result any earlier.
+		repair := s.order(2, watched(apply("files", "/a", "1")))
+		for range 2 {
+			s.send(repair)
+			advanceTime(time.Minute)
+		}
+
+		alerts := s.publisher.alerts()
+		if len(alerts) != 2 || !alerts[1].alert.Compliant || hasResult() {
+			t.Fatalf("the alerts are %+v, and the result was sent: %t", alerts, hasResult())
+		}
+
+		s.receipt(alerts[1].alert.Sequence)
+		synctest.Wait()
+		if !hasResult() {
+			t.Error("the receipt did not release the result")
+		}
+	})
 }
 
 func TestDriftIsReportedWithinOneSecond(t *testing.T) {

@@ -47,7 +47,9 @@ type Diff struct {
 	// Subject is the resource of another type that differs, if this resource only stands for it. The agent searches the
 	// logs for the cause of that resource's change.
 	Subject Ref `json:"-"`
-	// Summary is what a Runner's Apply reports as the output of its step.
+	// IsUncertain says that Apply may have something to do although nothing is known to differ. That is not drift.
+	IsUncertain bool `json:"-"`
+	// Summary is what Apply reports as the output of its step.
 	Summary string `json:"-"`
 }
 

@@ -20,6 +20,12 @@ type Restorer interface {
 	Restore(ctx context.Context, id string, r Release) (Plan, error)
 }
 
+// Migrator is a resource type whose new version may convert data, so that the old version must not return.
+type Migrator interface {
+	// MayMigrate reports whether applying want would start other code on the resource's data.
+	MayMigrate(id string, want json.RawMessage) bool
+}
+
 // Aliaser is a resource type in which a resource may have several ids. Paths of one resource have the same last part.
 type Aliaser interface {
 	// Canonical returns the same string for all ids of a resource. It returns id if the machine cannot tell.

@@ -1,6 +1,6 @@
-// Package risky reverts a change unless the machine still works after it. Such a change, for example to the network or
-// the firewall, runs as a trial: each step is recorded first, and the change is kept only if its checks pass and the
-// orchestrator is still reachable. A separate guard process reverts it if the agent cannot. See DESIGN.md.
+// Package risky reverts a change unless the machine still works after it. The change runs as a trial, in which each
+// step is recorded first. A risky change, for example to the network or the firewall, is kept only if its checks pass
+// and the orchestrator is still reachable, and a separate guard process reverts it if the agent cannot. See DESIGN.md.
 package risky
 
 import (
@@ -45,7 +45,7 @@ type Record struct {
 	ID    string `json:"id"`
 	Title string `json:"title"` // "change 7"
 	// Marks has the settings (timeout, check and undo command) of the risky steps that have started. If it is empty,
-	// nothing is reverted.
+	// there is no deadline.
 	Marks    []wire.Risky `json:"marks,omitempty"`
 	Services []string     `json:"services,omitempty"` // that read the files of the change
 
@@ -53,17 +53,32 @@ type Record struct {
 	PID        int           `json:"pid"`               // of the process that runs the change
 	Resumed    bool          `json:"resumed,omitempty"` // another process began it
 	Confirming bool          `json:"confirming,omitempty"`
-	Deadline   time.Duration `json:"deadline"` // since the boot; then the guard undoes if the process is gone
-	Latest     time.Duration `json:"latest"`   // then it undoes in any case
+	Confirmed  bool          `json:"confirmed,omitempty"` // only failed health can still revert it
+	Deadline   time.Duration `json:"deadline"`            // since the boot; then the guard undoes if the process is gone
+	Latest     time.Duration `json:"latest"`              // then it undoes in any case
 
-	Reason string         `json:"reason,omitempty"` // why the change is undone
+	// Irreversible says why failed health must not revert the change, such as "it upgrades package redis".
+	Irreversible string `json:"irreversible,omitempty"`
+
+	Rejection
 	Ended  time.Time      `json:"ended,omitzero"`
 	Report string         `json:"report,omitempty"` // of undoing; the first line quotes no program
 	Left   map[int]string `json:"left,omitempty"`   // why steps could not be undone
 }
 
-// Pending reports whether a risky step has begun, and the change is neither kept nor undone yet.
-func (r Record) Pending() bool { return len(r.Marks) > 0 && r.Ended.IsZero() }
+// Rejection says why a change is undone. The zero value keeps the change.
+type Rejection struct {
+	Reason string `json:"reason,omitempty"` // its first line quotes no program
+	Step   int    `json:"step,omitempty"`   // that reports the rollback
+	// Broken lists the services that have failed. Restart lists the ones that undoing the steps would not restart.
+	Broken  []string `json:"broken,omitempty"`
+	Restart []string `json:"restart,omitempty"`
+}
+
+// Pending reports whether the change must not stay as it is: it has an unconfirmed risky step, or is being undone.
+func (r Record) Pending() bool { return r.Ended.IsZero() && (r.isGuarded() || r.Reason != "") }
+
+func (r Record) isGuarded() bool { return len(r.Marks) > 0 && !r.Confirmed }
 
 // String returns a human-readable status of the trial, or "" if no risky step has started.
 func (r Record) String() string {
@@ -72,7 +87,7 @@ func (r Record) String() string {
 		return ""
 	case r.Pending() && r.Reason != "":
 		return r.Title + " is being undone: " + r.Reason
-	case r.Pending():
+	case r.Ended.IsZero():
 		return r.Title + " is not confirmed yet"
 	case r.Reason == "":
 		return r.Title + " at " + at + " was kept"

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/atomicfile"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -54,18 +55,22 @@ type entry struct {
 	Action   resource.Action // only of wire.VerbAct
 	Risky    bool
 	Recorded bool            // the ledger has a snapshot
+	Handles  bool            // it is an action that makes changed resources effective
+	Migrates bool            // the resource may have converted its data
 	Added    bool            // the resource did not exist
 	Want     json.RawMessage `json:",omitempty"`
 	// Previous is the desired state before the change, if the resource matched it.
 	Previous json.RawMessage `json:",omitempty"`
 }
 
-// Trial is a change with risky steps. Call Before for each step that is going to change something, then End. It is not
-// safe for concurrent use.
+// Trial is a change that can be reverted. Call Before for each step that is going to change something, then Confirm,
+// and then End. It is not safe for concurrent use.
 type Trial struct {
 	Record
 	// Canceled reports whether the user has canceled the change. It may be nil.
 	Canceled func() bool
+	// IsSafe says that the change has no risky step, so a step may run even if it cannot be recorded.
+	IsSafe bool
 
 	m      *Machine
 	ledger *ownership.Ledger
@@ -83,6 +88,10 @@ func (m *Machine) Recover(ctx context.Context, id string) error {
 	return m.locked(func(r *Record) error {
 		if !r.Pending() {
 			return nil
+		}
+
+		if !r.isGuarded() {
+			return m.undo(ctx, r, r.Reason)
 		}
 
 		r.PID = os.Getpid()
@@ -168,8 +177,16 @@ func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.
 			return nil
 		}
 
+		if t.IsSafe && t.Irreversible != "" {
+			return nil
+		}
+
 		e, err := t.snapshot(ctx, num, s, previous)
-		if err != nil {
+		if err != nil && !t.IsSafe {
+			return err
+		}
+
+		if err := t.noteIrreversible(e, s, err); err != nil {
 			return err
 		}
 
@@ -186,6 +203,27 @@ func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.
 	return nil
 }
 
+// noteIrreversible stores it if the old version must not run again after a step, because it might find data that it
+// doesn't understand. snapshotErr is the error of the step's snapshot.
+func (t *Trial) noteIrreversible(e entry, s wire.Step, snapshotErr error) error {
+	switch {
+	case snapshotErr != nil:
+		t.Irreversible = "the agent could not keep a copy of " + e.name()
+	case e.Migrates:
+		t.Irreversible = "the new image of " + e.name() + " may have changed the data in its volumes"
+	case s.Type == resourcetype.Playbooks && s.Verb == wire.VerbApply:
+		t.Irreversible = "the change has run a playbook"
+	case s.Type == "packages" && s.Verb == wire.VerbApply && !e.Added:
+		t.Irreversible = "the change has upgraded or removed " + e.name()
+	case s.Purge:
+		t.Irreversible = "the change has purged " + e.name()
+	default:
+		return nil
+	}
+
+	return t.m.save(&t.Record)
+}
+
 // snapshot prepares the rollback of one step of a risky change. It durably records the current state of the step's
 // resource, if resources of that type can be restored, and returns the entry from which the step is reverted. The entry
 // keeps the previous desired state only if the resource currently matches it.
@@ -193,6 +231,12 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 	e = entry{Num: num, Type: s.Type, Resource: s.Resource, Want: s.Want, Risky: s.Risky != nil}
 	if s.Verb == wire.VerbAct {
 		e.Action = resource.Action{Verb: s.Action, Args: s.Args}
+		e.Handles = s.Handles != ""
+	}
+
+	// A rollback must run a command with its old environment.
+	if s.Type == resourcetype.Commands && previous != nil {
+		e.Action.Args = previous
 	}
 
 	if t.ledger == nil {
@@ -206,13 +250,16 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 	}
 
 	c := t.m.Types.Get(s.Type)
+	if migrator, ok := c.(resource.Migrator); ok && s.Verb == wire.VerbApply {
+		e.Migrates = migrator.MayMigrate(s.Resource, s.Want)
+	}
 
 	// The variable "want" is never applied. It only selects the attributes to record. For a service, that includes whether
 	// it runs, which even a restart can change.
 	want := s.Want
 	if s.Type == services {
 		want = json.RawMessage(`{"running":true}`)
-	} else if previous != nil && matches(ctx, c, s.Resource, previous) {
+	} else if previous != nil && s.Verb != wire.VerbAct && matches(ctx, c, s.Resource, previous) {
 		e.Previous = previous
 	}
 
@@ -270,39 +317,64 @@ func (t *Trial) setDeadline(limit time.Duration) error {
 	return t.m.save(&t.Record)
 }
 
-// End is called after the last step of a risky change. It decides whether to keep the change, and reverts it if not.
+// Confirm is called after the last step. If a risky step has begun, it either ends the deadline or reverts the change.
 // After a rollback, t.Report is set.
 //
 // failure says why the change is incomplete, or is "" if all steps succeeded. In that case the check commands of the
 // risky steps must pass, and so must reach, which tests the connection to the orchestrator and may be nil. If ctx ends
-// before the decision, the trial stays pending. End may be repeated after an error.
-func (t *Trial) End(ctx context.Context, failure string, reach func(context.Context) error) error {
-	// t.PID is set when the first step is about to change something. Without it, there is nothing to keep or revert.
-	if t.PID == 0 || !t.Ended.IsZero() {
+// before the decision, the trial stays pending. Confirm may be repeated.
+func (t *Trial) Confirm(ctx context.Context, failure string, reach func(context.Context) error) error {
+	if !t.Pending() {
 		return nil
 	}
 
-	if t.Pending() && failure == "" {
-		failure = t.confirm(ctx, reach)
+	if failure == "" {
+		failure = t.test(ctx, reach)
 		if t.canceled() {
 			failure = CanceledReason
 		}
 	}
 
-	if t.Pending() && ctx.Err() != nil {
+	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 
+	return t.decide(ctx, Rejection{Reason: failure}, func(r *Record) error {
+		t.m.Log.Info("a change with risky steps is confirmed", "what", r.Title)
+		r.Confirmed = true
+		return t.m.save(r)
+	})
+}
+
+// End reverts the change and sets t.Report, or keeps the change if rejection is zero. It does nothing if the trial has
+// ended already, and may be repeated after an error.
+func (t *Trial) End(ctx context.Context, rejection Rejection) error {
+	if !t.IsOpen() {
+		return nil
+	}
+
+	return t.decide(ctx, rejection, t.m.end)
+}
+
+// IsOpen reports whether a step has changed something, and the change is neither kept nor reverted yet.
+func (r Record) IsOpen() bool { return r.PID != 0 && r.Ended.IsZero() }
+
+// decide reverts the change if there is a reason for that, and otherwise calls keep.
+func (t *Trial) decide(ctx context.Context, rejection Rejection, keep func(*Record) error) error {
 	return t.update(func() error {
-		// Work on a copy, so that t stays pending after an error. r.Reason is set if a rollback was already decided, for
-		// example by the guard process.
+		// Work on a copy, so that t stays as it is after an error. The guard process may have decided already.
 		r := t.Record
+		if r.Reason == "" {
+			r.Rejection = rejection
+		}
+
 		var err error
-		if r.Pending() && failure+r.Reason != "" {
-			err = t.m.undo(ctx, &r, failure)
-		} else if r.Ended.IsZero() {
-			t.m.Log.Info("a change with risky steps is kept", "what", r.Title)
-			err = t.m.end(&r)
+		switch {
+		case !r.Ended.IsZero():
+		case r.Reason != "":
+			err = t.m.undo(ctx, &r, r.Reason)
+		default:
+			err = keep(&r)
 		}
 
 		if err == nil {
@@ -315,10 +387,10 @@ func (t *Trial) End(ctx context.Context, failure string, reach func(context.Cont
 
 func (t *Trial) canceled() bool { return t.Canceled != nil && t.Canceled() }
 
-// confirm tests whether the machine still works after a risky change. It retries the check commands of the risky steps
-// (t.Marks), and then reach, until they pass or the timeout is over. reach tests the connection to the orchestrator,
-// and may be nil. confirm returns the reason for reverting the change, or "" if the change can stay.
-func (t *Trial) confirm(ctx context.Context, reach func(context.Context) error) string {
+// test finds out whether the machine still works after a risky change. It retries the check commands of the risky
+// steps (t.Marks), and then reach, until they pass or the timeout is over. reach tests the connection to the
+// orchestrator, and may be nil. test returns the reason for reverting the change, or "" if the change can stay.
+func (t *Trial) test(ctx context.Context, reach func(context.Context) error) string {
 	if err := t.update(t.startConfirming); err != nil {
 		return "the agent could not write to its state directory\n" + err.Error()
 	}

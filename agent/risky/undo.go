@@ -46,7 +46,7 @@ func (m *Machine) undo(ctx context.Context, r *Record, reason string) error {
 
 	// Only the first line is logged. The rest may quote a program's output.
 	why, details, _ := strings.Cut(r.Reason, "\n")
-	m.Log.Warn("undoing a risky change", "what", r.Title, "reason", why)
+	m.Log.Warn("undoing a change", "what", r.Title, "reason", why)
 
 	// Store the reason first, so that the decision stands even if this process dies.
 	_ = os.Remove(m.path(reserveFile)) // frees the disk space that was reserved for this
@@ -67,10 +67,10 @@ func (m *Machine) undo(ctx context.Context, r *Record, reason string) error {
 		r.Report += "\ncause: " + details
 	}
 
-	m.Log.Warn("a risky change was undone", "what", r.Title, "putBack", u.putBack, "notUndone", len(u.left))
+	m.Log.Warn("a change was undone", "what", r.Title, "putBack", u.putBack, "notUndone", len(u.left))
 
 	// Ask the guard process to restart the agent if it is gone, or was started with the files that are now reverted.
-	if !m.Standalone && (r.Resumed || r.PID != os.Getpid()) {
+	if !m.Standalone && r.isGuarded() && (r.Resumed || r.PID != os.Getpid()) {
 		_ = os.WriteFile(m.path(restartFile), nil, 0o600) // end reports a full disk
 	}
 
@@ -190,11 +190,18 @@ func (u *rollback) undoAll(ctx context.Context) {
 	u.restoreResources(ctx)
 
 	for _, e := range u.entries {
-		if e.Type == services {
+		switch {
+		case e.Type == services:
 			u.try(ctx, e, u.restoreService)
-		} else if e.Action.Verb != "" {
+		case e.isOldContainer():
+			u.try(ctx, e, u.restore)
+		case e.Action.Verb != "":
 			u.try(ctx, e, u.rerun)
 		}
+	}
+
+	for _, id := range u.r.Restart {
+		u.try(ctx, entry{Num: -1, Type: services, Resource: id, Action: resource.Action{Verb: "restart"}}, u.repeat)
 	}
 
 	// After a reboot, even services that the change never restarted are running with the new files.
@@ -211,6 +218,9 @@ func (u *rollback) undoAll(ctx context.Context) {
 		}
 	}
 }
+
+// isOldContainer reports whether a step has changed a container that existed. Like a service, it follows its files.
+func (e entry) isOldContainer() bool { return e.Type == resourcetype.Containers && !e.Added }
 
 // restoreResources goes through the steps backward. It stops the services that the change started, and restores the
 // other resources, except the ones that an undo command needs.
@@ -229,7 +239,7 @@ func (u *rollback) restoreResources(ctx context.Context) {
 		switch {
 		case e.Type == services:
 			u.try(ctx, e, u.stopService)
-		case e.Action.Verb == "" && !u.holdsUndoProgram(e):
+		case e.Action.Verb == "" && !u.holdsUndoProgram(e) && !e.isOldContainer():
 			u.try(ctx, e, firstAttempt)
 		}
 	}
@@ -271,7 +281,7 @@ func (u *rollback) runUndoCommands(ctx context.Context) {
 // try calls f with a time limit. An error or a panic goes into the report, and does not keep other steps from being
 // undone.
 func (u *rollback) try(ctx context.Context, e entry, f func(context.Context, entry) error) {
-	ctx, cancel := context.WithTimeout(ctx, u.r.Limit(wire.Step{Type: e.Type, Risky: &wire.Risky{}}))
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.r.Limit(wire.Step{Type: e.Type, Risky: &wire.Risky{}}), minSlowStep))
 	defer cancel()
 
 	var err error
@@ -323,6 +333,10 @@ func (u *rollback) release(ctx context.Context, e entry, action string) (resourc
 // user, so if the resource does not match its previous desired state afterward, that state is applied too. The error
 // says why the resource is not as it was, with secrets masked.
 func (u *rollback) restore(ctx context.Context, e entry) error {
+	if e.Migrates && !e.Added {
+		return errors.New("its new image may have changed the data in its volumes")
+	}
+
 	// This restores the snapshot, and p says what was done. The empty action means a full restore, and not just stopping a
 	// service.
 	p, err := u.release(ctx, e, "")
@@ -410,7 +424,7 @@ func (u *rollback) rerun(ctx context.Context, e entry) error {
 	risky := slices.ContainsFunc(u.entries, func(other entry) bool {
 		return other.Risky && other.Num <= e.Num && other.Type != "firewall" // rules need no script
 	})
-	if added || !risky || !u.followsResource(e) {
+	if added || (!risky && !e.Handles) || !u.followsResource(e) {
 		return errors.New("only a command in risky.undo can undo what this script did")
 	}
 

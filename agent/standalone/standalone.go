@@ -195,7 +195,7 @@ func (r *run) content(digest string) ([]byte, error) {
 }
 
 // execute applies the application to this machine. It cleans up after an interrupted run, plans and runs the steps, and
-// confirms or reverts a risky change. The history marks the settings as applied only if every step succeeded, so that
+// keeps or reverts the change. The history marks the settings as applied only if every step succeeded, so that
 // the handlers (actions such as a reload) of a failed run are still due next time. A failed step is counted in
 // r.summary, and is not an error.
 func (r *run) execute(ctx context.Context, all []resource.Type) (err error) {
@@ -233,12 +233,12 @@ func (r *run) execute(ctx context.Context, all []resource.Type) (err error) {
 		return err
 	}
 
-	r.executor.Begin(r.steps)
+	r.executor.Begin(r.steps, !r.history.Installed)
 	if err := r.runSteps(ctx); err != nil {
 		return err
 	}
 
-	if err := r.confirm(ctx); err != nil {
+	if err := r.conclude(ctx); err != nil {
 		return err
 	}
 
@@ -271,15 +271,20 @@ func (r *run) recoverLastRun(ctx context.Context) error {
 	return errors.Join(err, r.noteUndone("The last change", undone))
 }
 
-// confirm keeps or reverts a risky change. After a rollback, the steps that changed something count as failed.
-func (r *run) confirm(ctx context.Context) error {
-	undone, err := r.executor.Confirm(ctx)
-	if undone != "" {
-		r.summary.Failed += r.summary.Changed
+// conclude keeps or reverts the change. After a rollback, the steps that changed something count as failed.
+func (r *run) conclude(ctx context.Context) error {
+	outcome, err := r.executor.Conclude(ctx)
+	if outcome.Undone != "" {
+		r.summary.Failed = max(r.summary.Failed+r.summary.Changed, 1)
 		r.summary.Changed = 0
 	}
 
-	return errors.Join(err, r.noteUndone("The change", undone))
+	if outcome.Unhealthy != "" {
+		r.summary.Failed = max(r.summary.Failed, 1)
+		fmt.Fprintln(r.Stdout, r.mask(outcome.Unhealthy))
+	}
+
+	return errors.Join(err, r.noteUndone("The change", outcome.Undone))
 }
 
 // noteUndone prints the report of a risky change that was undone, and makes its handlers due again. It does nothing

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/agent/health"
 	"github.com/muster-hq/muster/agent/resource/apt"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/internal/pattern"
@@ -58,7 +59,7 @@ var sparedNames = pattern.Lazy(`^(dbus|dbus-broker|systemd-logind|(serial-|conso
 func splitRestartable(
 	ctx context.Context, r apt.Runner, root fs.FS, stale []string,
 ) (restartable, spared []string, err error) {
-	units, err := showUnits(ctx, r, stale)
+	units, err := health.ShowUnits(ctx, r, stale)
 	if err != nil || len(units) == 0 {
 		return nil, nil, err
 	}
@@ -66,13 +67,13 @@ func splitRestartable(
 	agent := unitOf(root, "proc/self")
 	excluded := append(needrestartExclusions(root), sparedNames())
 	for _, u := range units {
-		isExcluded := slices.ContainsFunc(excluded, func(pattern *regexp.Regexp) bool { return pattern.MatchString(u.name) })
+		isExcluded := slices.ContainsFunc(excluded, func(pattern *regexp.Regexp) bool { return pattern.MatchString(u.Name) })
 
 		// A restart would kill the work of a job, such as a backup or cloud-init, and run it a second time.
-		if u.isJob() || u.refusesRestart || isExcluded || u.name == agent {
-			spared = append(spared, u.name)
+		if u.IsJob() || u.RefusesRestart || isExcluded || u.Name == agent {
+			spared = append(spared, u.Name)
 		} else {
-			restartable = append(restartable, u.name)
+			restartable = append(restartable, u.Name)
 		}
 	}
 

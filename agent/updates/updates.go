@@ -1,5 +1,5 @@
 // Package updates keeps a machine patched. It reports pending package updates, installs them, restarts the services
-// that still run replaced code, reboots, and checks that the services work afterward. See DESIGN.md.
+// that still run replaced code, and reboots. See DESIGN.md.
 package updates
 
 import (
@@ -43,7 +43,6 @@ type Machine struct {
 	file     string // keeps index; "" for none
 	declared func() packages.Declared
 	earliest time.Time // of a refresh that nobody requested
-	services *services
 
 	mu              sync.Mutex
 	index           index
@@ -59,11 +58,10 @@ type index struct {
 	Next      time.Time `json:"next"`
 }
 
-// New returns the machine with the resource type for packages. The outcome of refreshes is kept in file, and the
-// services to check in a file next to it. If file is "", nothing is kept.
+// New returns the machine with the resource type for packages. The outcome of refreshes is kept in file, unless
+// that is "".
 func New(m *sys.Machine, c *packages.Type, file string) *Machine {
 	u := &Machine{sys: m, packages: c, file: file, declared: func() packages.Declared { return nil }}
-	u.services = openServices(m, file)
 	u.earliest = time.Now().Add(firstAfter + rand.N(firstJitter))
 	if data, err := os.ReadFile(file); err == nil && json.Unmarshal(data, &u.index) != nil {
 		u.index = index{}
@@ -114,7 +112,7 @@ func (m *Machine) Read(ctx context.Context, refresh bool) patch.Updates {
 	return doc
 }
 
-// scan reads the services that are stale or broken, and the reasons for a reboot.
+// scan reads the services that are stale, and the reasons for a reboot.
 func (m *Machine) scan(ctx context.Context) {
 	root := os.DirFS("/")
 	stale := staleServices(root)
@@ -123,14 +121,6 @@ func (m *Machine) scan(ctx context.Context) {
 	var err error
 	if m.doc.Restart, m.doc.Spared, err = splitRestartable(ctx, m.sys, root, stale); err != nil {
 		m.doc.Spared = stale // a restart asks systemd again, and reports the error
-	}
-
-	var byReboot bool
-	m.doc.Broken, byReboot = m.services.stillBroken(ctx)
-
-	// This keeps the host in the selection reboot:required, so that repeating a reboot doesn't pass over it.
-	if byReboot && len(m.doc.Broken) > 0 {
-		m.doc.Reboot = append(m.doc.Reboot, "services have not come back from the last reboot")
 	}
 }
 
@@ -215,21 +205,8 @@ func (m *Machine) Upgrade(
 	return m.packages.Upgrade(ctx, wanted, m.declared(), begin)
 }
 
-// BeginTurn records which services run, so that Verify can tell which ones a patch or a reboot has broken. It does
-// nothing if it was already called for the same order, even before a reboot.
-func (m *Machine) BeginTurn(ctx context.Context, order string) error {
-	if !hasSystemd() || m.services.hasBegun(order) {
-		return nil
-	}
-
-	// A host that was offline may get its order before its services have started.
-	m.WaitForBoot(ctx)
-	return m.services.begin(ctx, order, unitOf(os.DirFS("/"), "proc/self"))
-}
-
-// Verify waits until the services have settled. It returns an error if a service that ran before this turn, or before
-// an earlier turn that it didn't survive, is out of order, or if a package is only partly installed. Otherwise it
-// returns what it has checked.
+// Verify returns an error if a package is only partly installed. Otherwise it returns the summary of a patch whose
+// services pass their test too.
 func (m *Machine) Verify(ctx context.Context) (string, error) {
 	defer m.rescan()
 	if err := m.packages.CheckFinished(ctx); err != nil {
@@ -240,5 +217,5 @@ func (m *Machine) Verify(ctx context.Context) (string, error) {
 		return patch.ServicesUnchecked, nil
 	}
 
-	return "no service has failed", m.services.verify(ctx)
+	return "no service has failed", nil
 }

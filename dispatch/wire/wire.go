@@ -125,6 +125,7 @@ type Step struct {
 	// resource is restored.
 	Successor string `json:"successor,omitempty"`
 	Risky     *Risky `json:"risky,omitempty"`
+	Once      bool   `json:"once,omitempty"` // it belongs to a command with once, whichever host runs that
 	Origin    Origin `json:"origin"`
 	// Fail, if set, makes the step fail with this message, because its template could not be rendered.
 	Fail string `json:"fail,omitempty"`
@@ -209,6 +210,8 @@ type Result struct {
 	Details  []StepResult `json:"details,omitempty"` // of the steps with an error or an output
 	Times    []StepTime   `json:"times,omitempty"`   // of the first MaxStepTimes steps that changed something or failed
 	At       time.Time    `json:"at"`
+	// Reached is how many steps of a running order have ended. Outcomes lacks the ones that a rollback could change.
+	Reached int `json:"reached,omitempty"`
 }
 
 // Alert reports that a watched resource has drifted, or is compliant again. If it cannot be checked, the only attribute

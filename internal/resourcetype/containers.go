@@ -17,13 +17,6 @@ import (
 // Containers is the name of the resource type of Container.
 const Containers = "containers"
 
-// The default and the limit of Container.StartTimeout, in seconds. A start and its rollback must both fit into one
-// step.
-const (
-	defaultStartTimeout = 60
-	maxStartTimeout     = 600
-)
-
 // Container is a Podman container that systemd keeps running.
 type Container struct {
 	// Ensure is whether the container exists.
@@ -75,7 +68,7 @@ func (c *Container) ID(name string) string { return name }
 
 // Timeout returns the time within which the container must become healthy.
 func (c *Container) Timeout() time.Duration {
-	return time.Duration(*cmp.Or(c.StartTimeout, new(defaultStartTimeout))) * time.Second
+	return time.Duration(*cmp.Or(c.StartTimeout, new(DefaultStartTimeout))) * time.Second
 }
 
 // HasDigest reports whether the image is specified by its digest, so that every host gets the same one.
@@ -156,8 +149,8 @@ func (c *Container) checkProcess() error {
 		return errors.New("health is empty, so it would always pass: write a command, or omit it")
 	case c.User != "" && !matchesWhole(`\w[\w.-]*(:\w[\w.-]*)?`, c.User):
 		return errors.New("user must be a name or a number, optionally with a group, such as 1000:1000")
-	case c.StartTimeout != nil && (*c.StartTimeout < 1 || *c.StartTimeout > maxStartTimeout):
-		return fmt.Errorf("startTimeout must be 1 to %d seconds", maxStartTimeout)
+	case c.StartTimeout != nil && (*c.StartTimeout < 1 || *c.StartTimeout > MaxStartTimeout):
+		return fmt.Errorf("startTimeout must be 1 to %d seconds", MaxStartTimeout)
 	}
 
 	return nil

@@ -10,8 +10,9 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
-	"time"
+	"strings"
 
+	"github.com/muster-hq/muster/agent/health"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/firewall"
 	"github.com/muster-hq/muster/agent/resource/textfile"
@@ -25,7 +26,7 @@ type Units interface {
 	resource.BootObserver
 }
 
-// Type implements resource.Type, Watcher, Scheduler, Corrector, Previewer, Restorer and FileOwner.
+// Type implements resource.Type, Watcher, Corrector, Previewer, Restorer, Migrator, FileOwner and health.Declarer.
 type Type struct {
 	editor *textfile.Editor
 	units  Units
@@ -80,8 +81,8 @@ func (c *Type) Read(ctx context.Context, id string) (resource.State, error) {
 		state["imageId"] = live.Image
 	}
 
-	if live.hasHealthCheck() {
-		state["healthy"] = live.isReady()
+	if status := live.State.Health.Status; status != "" {
+		state["healthy"] = status == "healthy"
 	}
 
 	return state, nil
@@ -116,8 +117,8 @@ func (c *Type) Preview(ctx context.Context, id string, raw json.RawMessage) erro
 	return nil
 }
 
-// Apply implements resource.Type. If a new image or configuration doesn't work, Apply restores the previous one
-// and returns an error. It also returns an error after a complete change for which it had to kill the container.
+// Apply implements resource.Type. It doesn't wait until the container works. It returns an error after a complete
+// change for which it had to kill the container.
 func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	ct, want, err := c.open(id, raw)
 	if err != nil {
@@ -132,7 +133,6 @@ func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resou
 	case found.remedy == reloadNetwork:
 		err = ct.reloadNetwork(ctx)
 	case found.remedy == wait:
-		err = ct.waitUntilReady(ctx, ct.Current)
 	default:
 		err = ct.deploy(ctx, want)
 	}
@@ -153,14 +153,52 @@ func (ct *container) removeOwn(ctx context.Context) error {
 	return ct.remove(ctx)
 }
 
-// Schedule implements resource.Scheduler, because no event tells Watch that a container has turned unhealthy.
-func (c *Type) Schedule(json.RawMessage) (interval, timeout time.Duration) {
-	return 30 * time.Second, 0
+// Services implements health.Declarer. It describes the version that was started last, whatever is wanted.
+func (c *Type) Services(_ context.Context, id string, _ json.RawMessage) health.Services {
+	ct, err := c.load(id)
+	if err != nil {
+		return nil // Check reports the error
+	}
+
+	if ct.Current == nil {
+		return health.Services{unitName(id): {IsExempt: true}}
+	}
+
+	service := health.Service{MustRun: true, Timeout: ct.Current.startTimeout(), Check: ct.checkHealth, Log: ct.readLog}
+	return health.Services{unitName(id): service}
+}
+
+// checkHealth runs the container's health check, if it has one, without waiting for Podman's timer.
+func (ct *container) checkHealth(ctx context.Context) error {
+	_, failure := ct.run(ctx, "podman", "healthcheck", "run", "--", ct.name)
+	if failure == nil || strings.Contains(failure.Error(), "no defined healthcheck") {
+		return nil
+	}
+
+	if live, err := ct.inspect(ctx); err == nil && len(live.State.Health.Log) > 0 {
+		return healthError(live)
+	}
+
+	return fmt.Errorf("its health check did not finish: %w", failure)
+}
+
+// MayMigrate implements resource.Migrator. A new container may take over the volumes of one with another name.
+func (c *Type) MayMigrate(id string, raw json.RawMessage) bool {
+	raw, _ = resourcetype.CutSecrets(raw)
+	ct, want, err := c.open(id, raw)
+	switch {
+	case err != nil || want.Ensure == resource.Absent: // no image starts
+		return false
+	case ct.Current == nil:
+		return (&version{Attributes: *want}).hasWritableVolumes()
+	}
+
+	return want.Image != ct.Current.Attributes.Image && ct.Current.hasWritableVolumes()
 }
 
 // CheckCorrection implements resource.Corrector.
 func (c *Type) CheckCorrection(
-	ctx context.Context, id string, raw json.RawMessage, _ resource.Original, _ resource.Copies,
+	_ context.Context, id string, raw json.RawMessage, _ resource.Original, _ resource.Copies,
 ) error {
 	raw, _ = resourcetype.CutSecrets(raw)
 	ct, want, err := c.open(id, raw)
@@ -173,13 +211,7 @@ func (c *Type) CheckCorrection(
 		return errors.New("a failed change has left another version in place: apply it again, or run muster revert")
 	}
 
-	// Waiting for the container to recover would use up the attempts, and delay the change that fixes it.
-	found, err := ct.compare(ctx, want)
-	if found.remedy == wait {
-		return errors.New("a running container is not restarted because of its health check")
-	}
-
-	return err
+	return nil
 }
 
 // Watch implements resource.Watcher. It watches the containers' units, their files and the kernel's NAT rules.

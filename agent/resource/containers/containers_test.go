@@ -141,7 +141,7 @@ func TestQuotedOutputHasNoPartialLines(t *testing.T) {
 
 	var live liveState
 	live.State.Health.Log = []healthResult{{1, "first\n" + strings.Repeat("x", maxHealthOutput-9) + "hun"}}
-	if got := quoteHealth(&live); got != "; its health check exited with status 1: first" {
+	if got := healthError(&live).Error(); got != "its health check exited with status 1: first" {
 		t.Errorf("the health check is quoted as %q", got)
 	}
 }
@@ -154,15 +154,6 @@ func TestDifferenceShowsNoVariables(t *testing.T) {
 	got, _ := json.Marshal(diff.Observed)
 	if want := `{"environment":"***","image":"a.org/b:1","user":"shop"}`; string(got) != want {
 		t.Errorf("the observed state is %s, want %s", got, want)
-	}
-}
-
-func TestErrorsShowNoFormerVariables(t *testing.T) {
-	t.Parallel()
-	old := &version{Attributes: resourcetype.Container{Environment: map[string]string{"PW": "hunter2", "HOST": "db1"}}}
-	err := old.maskVariables(errors.New("db1 refuses hunter2"), map[string]string{"PW": "new", "HOST": "db1"})
-	if got := err.Error(); got != "db1 refuses ***" {
-		t.Errorf("the error is %q", got)
 	}
 }
 

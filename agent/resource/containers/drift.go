@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/agent/health"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/internal/resourcetype"
@@ -71,7 +72,7 @@ func (ct *container) compare(ctx context.Context, want *resourcetype.Container) 
 	return ct.compareState(ctx)
 }
 
-// compareUnrecorded is compare for a container of which no version has worked yet.
+// compareUnrecorded is compare for a container of which no version was started yet.
 func (ct *container) compareUnrecorded(ctx context.Context, want *resourcetype.Container) (finding, error) {
 	live, err := ct.inspectIfSetUp(ctx)
 	switch {
@@ -187,16 +188,12 @@ func (ct *container) compareState(ctx context.Context) (finding, error) {
 		}
 	}
 
-	// A restart could interrupt a migration, and a short outage of a database would restart all of its clients.
-	if live.isUnhealthy() {
-		return finding{Diff: differs("its health check fails").Diff, remedy: wait}, nil
-	}
-
 	// A container that crashes again and again must not count as repaired whenever it has just started.
-	if !live.isReady() && (live.hasHealthCheck() || unit["NRestarts"] != "0") {
+	if unit["NRestarts"] != "0" && time.Since(live.State.StartedAt).Abs() < health.MinUptime {
 		found := differs("it has started, but is not ready")
+		found.Context = resource.State{"running": false}
 		found.remedy = wait
-		found.Settle = ct.Current.startTimeout() + startMargin
+		found.Settle = startMargin
 		return found, nil
 	}
 
@@ -207,6 +204,7 @@ func (ct *container) compareState(ctx context.Context) (finding, error) {
 func (ct *container) describeStop(ctx context.Context, unit map[string]string, live *liveState) (found finding) {
 	if strings.HasPrefix(unit["SubState"], "auto-restart") {
 		found = differs("it has exited")
+		found.Context = resource.State{"running": false}
 	} else {
 		found.Add("running", true, false)
 		if unit["Job"] != "" || unit["ActiveState"] == "deactivating" {

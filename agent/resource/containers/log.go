@@ -9,44 +9,33 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/agent/resource"
 )
 
 // Secrets are masked later, and those from mounted files only if they are complete. So lines are omitted, but never
 // shortened.
 const (
-	logTimeout     = 10 * time.Second
-	shownLines     = 12
-	maxLineBytes   = 2000
-	minSecretBytes = 4
+	logTimeout   = 10 * time.Second
+	shownLines   = 12
+	maxLineBytes = 2000
 	// maxHealthOutput is the size in bytes at which Podman cuts the output of a health check.
 	maxHealthOutput = 500
 )
 
-// quoteHealth describes the last run of a container's health check, for appending to an error.
-func quoteHealth(live *liveState) string {
-	results := live.State.Health.Log
-	if len(results) == 0 {
-		return ""
-	}
-
-	last := results[len(results)-1]
+// healthError describes the last run of a container's health check, which has failed.
+func healthError(live *liveState) error {
+	last := live.State.Health.Log[len(live.State.Health.Log)-1]
 	output := last.Output
 	if len(output) >= maxHealthOutput {
 		output = output[:strings.LastIndex(output, "\n")+1]
 	}
 
-	text := fmt.Sprintf("; its health check exited with status %d", last.ExitCode)
-	if output = strings.TrimSpace(output); output != "" {
-		text += ": " + output
-	}
-
-	return text
+	return fmt.Errorf("its health check %w", &resource.ExitError{Code: last.ExitCode, Stderr: output})
 }
 
-// quoteLog returns the last lines that the container and Podman have printed since start, for appending to an error.
-// It reads the journal, because a container that exits is deleted.
-func (ct *container) quoteLog(ctx context.Context, start time.Time) string {
+// readLog returns the last lines that the container and Podman have printed since start. It reads the journal,
+// because a container that exits is deleted.
+func (ct *container) readLog(ctx context.Context, start time.Time) []string {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), logTimeout)
 	defer cancel()
 
@@ -58,15 +47,10 @@ func (ct *container) quoteLog(ctx context.Context, start time.Time) string {
 		fmt.Sprintf("--since=@%d.%06d", start.Unix(), start.Nanosecond()/1000),
 		"CONTAINER_NAME="+ct.name, "+", "SYSLOG_IDENTIFIER="+unitPrefix+ct.name)
 	if err != nil {
-		return fmt.Sprintf("; its log cannot be read: %v", err)
+		return []string{"it cannot be read: " + err.Error()}
 	}
 
-	lines := lastLines(out)
-	if len(lines) == 0 {
-		return "; its log is empty"
-	}
-
-	return "; the end of its log:\n" + strings.Join(lines, "\n")
+	return lastLines(out)
 }
 
 // lastLines returns the last lines of a log, oldest first. journal is the JSON that journalctl prints, newest first.
@@ -110,22 +94,4 @@ func lastLines(journal string) (lines []string) {
 
 	lines = slices.DeleteFunc(lines, func(text string) bool { return text == "" || containerID.MatchString(text) })
 	return lines[max(0, len(lines)-shownLines):]
-}
-
-// maskVariables masks the values of an earlier version's variables in err, except for those that are still in wanted.
-// The caller's step doesn't know which of them were secrets. v may be nil.
-func (v *version) maskVariables(err error, wanted map[string]string) error {
-	if v == nil {
-		return err
-	}
-
-	var former resourcetype.Secrets
-	for name, value := range v.Attributes.Environment {
-		// Masking a value such as 1 or on would garble the message.
-		if value != wanted[name] && len(value) >= minSecretBytes {
-			former.Texts = append(former.Texts, value)
-		}
-	}
-
-	return former.MaskError(err)
 }

@@ -221,8 +221,7 @@ type liveState struct {
 		}
 	}
 	Config struct {
-		Labels      map[string]string
-		Healthcheck healthCheck
+		Labels map[string]string
 	}
 	NetworkSettings struct {
 		Networks map[string]struct {
@@ -238,30 +237,7 @@ type healthResult struct {
 	Output   string
 }
 
-func (s *liveState) isRunning() bool      { return s.State.Status == "running" }
-func (s *liveState) hasHealthCheck() bool { return s.Config.Healthcheck.exists() }
-
-// isUnhealthy reports whether the health check keeps failing, although the container is no longer starting.
-func (s *liveState) isUnhealthy() bool {
-	health := s.State.Health
-	if health.Status != "healthy" || len(health.Log) < healthRetries {
-		return health.Status == "unhealthy"
-	}
-
-	// Podman ignores failures for the whole start period, even after the check has passed.
-	recent := health.Log[len(health.Log)-healthRetries:]
-	return !slices.ContainsFunc(recent, func(r healthResult) bool { return r.ExitCode == 0 })
-}
-
-// isReady reports whether the container is healthy, or has run for long enough if it has no health check.
-func (s *liveState) isReady() bool {
-	if s.hasHealthCheck() {
-		return s.isRunning() && s.State.Health.Status == "healthy" && !s.isUnhealthy()
-	}
-
-	// The clock may have been set back since the start.
-	return s.isRunning() && time.Since(s.State.StartedAt).Abs() >= minUptime
-}
+func (s *liveState) isRunning() bool { return s.State.Status == "running" }
 
 // inspect returns the state of the container with ct's name, whoever started it.
 func (ct *container) inspect(ctx context.Context) (*liveState, error) {

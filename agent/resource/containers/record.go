@@ -27,7 +27,7 @@ type container struct {
 
 // record is what the agent remembers about a container. It contains secrets, so only root can read it.
 type record struct {
-	// Current is the last version that worked, or nil.
+	// Current is the version that was started last, or nil.
 	Current *version `json:"current,omitempty"`
 	// Changing is set while the files or the running container may belong to another version.
 	Changing bool `json:"changing,omitempty"`

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/textfile"
 )
 
-// Record implements resource.Restorer. It saves the current version, to which the rollback of a risky change returns.
+// Record implements resource.Restorer. It saves the current version, to which the rollback of a change returns.
 func (c *Type) Record(
 	_ context.Context, id string, _ json.RawMessage, copies resource.Copies,
 ) (resource.Original, error) {
@@ -38,14 +38,14 @@ func (c *Type) Record(
 
 // Restore implements resource.Restorer. It removes the container, or returns it to the recorded version. Only a purge
 // removes volumes, images and networks.
-func (c *Type) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
+func (c *Type) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	ct, err := c.load(id)
 	if err != nil {
 		return resource.Plan{}, err
 	}
 
 	if r.Copy != "" && !r.Purge {
-		return ct.planReturn(r)
+		return ct.planReturn(ctx, r)
 	}
 
 	plan := resource.Plan{
@@ -68,7 +68,7 @@ func (c *Type) Restore(_ context.Context, id string, r resource.Release) (resour
 }
 
 // planReturn plans to start the version that Record has saved.
-func (ct *container) planReturn(r resource.Release) (resource.Plan, error) {
+func (ct *container) planReturn(ctx context.Context, r resource.Release) (resource.Plan, error) {
 	data, err := r.Copies.Copy(r.Copy)
 	if err != nil {
 		return resource.Plan{}, fmt.Errorf("read the original: %w", err)
@@ -79,7 +79,9 @@ func (ct *container) planReturn(r resource.Release) (resource.Plan, error) {
 		return resource.Plan{}, fmt.Errorf("read the original: %w", err)
 	}
 
-	if !ct.Changing && reflect.DeepEqual(original, ct.Current) {
+	// Even the same version needs a restart if it has crashed, or if a file that it mounts was restored.
+	found, err := ct.compare(ctx, &original.Attributes)
+	if err == nil && found.Empty() && reflect.DeepEqual(original, ct.Current) {
 		return resource.Unchanged(), nil
 	}
 
@@ -88,7 +90,7 @@ func (ct *container) planReturn(r resource.Release) (resource.Plan, error) {
 			return err
 		}
 
-		return original.maskVariables(ct.switchTo(ctx, original), nil)
+		return ct.switchTo(ctx, original)
 	}}, nil
 }
 

@@ -39,6 +39,8 @@ type comparison struct {
 	settle      time.Duration
 	isEdited    bool  // a path that only a check can judge has changed since the last check
 	err         error // from a subject that could not be compared
+
+	hasStoppedService bool
 }
 
 // digest returns a string that changes with the differences.
@@ -70,6 +72,7 @@ func (c *Type) compareSubjects(ctx context.Context, r *record, secrets resourcet
 			continue
 		}
 
+		result.hasStoppedService = result.hasStoppedService || d.Observed["running"] == false
 		found := c.describe(s, d, copies, secrets)
 		if d.Settle > 0 {
 			result.transitions = append(result.transitions, found)

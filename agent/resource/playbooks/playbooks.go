@@ -8,11 +8,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/muster-hq/muster/agent/health"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/resourcetype"
@@ -178,6 +180,10 @@ func (c *Type) Check(ctx context.Context, id string, want json.RawMessage) (d re
 	case len(differences) > 0:
 		d.Add(resourcetype.Differs, false, summarize(differences))
 		d.Subject = differences[0].subject
+		if now.hasStoppedService {
+			d.Context = resource.State{"running": false}
+		}
+
 		return d, nil
 	case r.Failure != "":
 		return d, wrapError(id, errors.New("the run with --check failed: "+r.Failure))
@@ -329,6 +335,19 @@ func (c *Type) secretsOf(id string) resourcetype.Secrets {
 func (c *Type) Paths(_ context.Context, id string) []string {
 	c.load(id)
 	return c.watched[kindPath].Get(id)
+}
+
+// Services implements health.Declarer. It returns the services that the tasks of the last good run named.
+func (c *Type) Services(ctx context.Context, id string, _ json.RawMessage) health.Services {
+	all := health.Services{}
+	r := c.load(id)
+	for _, s := range r.Subjects {
+		if declarer, ok := c.options.Types[s.Type].(health.Declarer); ok && !r.Observes {
+			maps.Copy(all, declarer.Services(ctx, s.Name, s.Want))
+		}
+	}
+
+	return all
 }
 
 // CheckCorrection implements resource.Corrector. A playbook that only observes corrects nothing.

@@ -27,6 +27,8 @@ type bus struct {
 	conn    *dbus.Conn
 	ch      chan *dbus.Signal
 	machine System
+
+	startTimeout time.Duration // how long job waits for a unit that is starting; 0 leaves that to systemd
 }
 
 // dial opens a new connection to the system bus. The connection closes when ctx ends.
@@ -108,7 +110,7 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 		return fmt.Errorf("%s %s: %w", verb, name, err)
 	}
 
-	result, err := b.waitForJob(ctx, job)
+	result, err := b.waitForJob(ctx, job, name)
 	if err != nil {
 		return fmt.Errorf("%s %s: %w", verb, name, err)
 	}
@@ -124,22 +126,23 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 		// "degraded".
 		_ = b.call(ctx, "ResetFailedUnit", name).Err
 		return nil
-	case method == "StartUnit" && result == "done" && unitState.skipped && !unitState.oneshot:
-		return fmt.Errorf("systemd did not start %s, because a condition of its unit file is not met; "+
-			"systemctl cat %[1]s on the machine shows the conditions", name)
 	// An empty result means that the job ended, but its signal was lost.
 	case (result == "done" || result == "skipped" || result == "") && unitState.active != "failed":
 		return nil
 	}
 
+	quoted := "; its journal has no new lines"
+	if lines := lastLines(ctx, b.machine, name, started); len(lines) > 0 {
+		quoted = "; the end of its journal:\n" + strings.Join(lines, "\n")
+	}
+
 	return fmt.Errorf("%s %s: the job ended as %q, the unit is %s/%s with result %q, exit status %d%s",
-		verb, name, result, unitState.active, unitState.sub, unitState.result,
-		unitState.exitStatus, b.lastLines(ctx, name, started))
+		verb, name, result, unitState.active, unitState.sub, unitState.result, unitState.exitStatus, quoted)
 }
 
 // waitForJob waits for a job's JobRemoved signal and returns the result, such as "done". It also polls the job, in case
 // the signal is lost. If the job is gone without a signal, the result is "".
-func (b *bus) waitForJob(ctx context.Context, job dbus.ObjectPath) (string, error) {
+func (b *bus) waitForJob(ctx context.Context, job dbus.ObjectPath, name string) (string, error) {
 	poll := time.NewTicker(jobPoll)
 	defer poll.Stop()
 
@@ -160,8 +163,18 @@ func (b *bus) waitForJob(ctx context.Context, job dbus.ObjectPath) (string, erro
 			if gone, err := b.jobGone(ctx, job); err != nil || (gone && len(b.ch) == 0) {
 				return "", err
 			}
+
+			if b.isStartOverdue(ctx, name) {
+				return "", fmt.Errorf("it is still starting after %.0f seconds", b.startTimeout.Seconds())
+			}
 		}
 	}
+}
+
+func (b *bus) isStartOverdue(ctx context.Context, name string) bool {
+	u, _ := b.unit(ctx, name) // the next poll of the job returns the error
+	return b.startTimeout > 0 && u.active == "activating" &&
+		time.Since(time.UnixMicro(int64(u.changedAt))) > b.startTimeout
 }
 
 // jobResult returns the result of job if signal announces that it has finished.

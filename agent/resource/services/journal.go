@@ -44,14 +44,14 @@ func (e journalEntry) text() string {
 	return string(data)
 }
 
-// lastLines returns the last lines that a unit logged before it failed, formatted for appending to an error. It ignores
-// entries from before since. Lines are not shortened, because the server can mask a secret only if it is complete.
-func (b *bus) lastLines(ctx context.Context, unit string, since time.Time) string {
+// lastLines returns the last lines that a unit logged before it failed. It ignores entries from before since.
+// Lines are not shortened, because the server can mask a secret only if it is complete.
+func lastLines(ctx context.Context, machine System, unit string, since time.Time) []string {
 	ctx, cancel := context.WithTimeout(ctx, journalTimeout)
 	defer cancel()
 
 	// Without it, the last lines may be missing.
-	_, _ = b.machine.Run(ctx, sys.Command{Argv: []string{"journalctl", "--sync"}})
+	_, _ = machine.Run(ctx, sys.Command{Argv: []string{"journalctl", "--sync"}})
 
 	// With --since but without --reverse, some versions of journalctl return the first lines instead of the last.
 	argv := []string{
@@ -60,12 +60,8 @@ func (b *bus) lastLines(ctx context.Context, unit string, since time.Time) strin
 		fmt.Sprintf("--since=@%d.%06d", since.Unix(), since.Nanosecond()/1000),
 	}
 
-	result, err := b.machine.Run(ctx, sys.Command{Argv: argv, Limit: journalBytes})
-	if lines := linesBeforeExit(result.Stdout); err == nil && len(lines) > 0 {
-		return "; the end of its journal:\n" + strings.Join(lines, "\n")
-	}
-
-	return "; its journal has no new lines"
+	result, _ := machine.Run(ctx, sys.Command{Argv: argv, Limit: journalBytes}) // the machine may have no journal
+	return linesBeforeExit(result.Stdout)
 }
 
 // linesBeforeExit returns the last lines of a unit's latest failed run, oldest first. output is journalctl's JSON,

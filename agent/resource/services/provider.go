@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/agent/health"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
 )
@@ -22,6 +23,7 @@ type provider interface {
 	apply(ctx context.Context, id string, w Want) (resource.Diff, error)
 	act(ctx context.Context, id string, a action) error
 	done(ctx context.Context, id string, a action, started time.Time) (bool, error)
+	units(ctx context.Context, names []string) ([]health.Unit, error)
 	watch(ctx context.Context, ids []string, changed func(id string)) error
 }
 
@@ -31,9 +33,8 @@ type status struct {
 	name                 string // the primary one
 	file                 string // the unit file or init script
 	present, failed      bool
-	startsWithoutPackage bool   // it stays enabled when its package is removed
-	oneshot              bool   // it does its work and ends
-	restarts             uint32 // automatic ones
+	startsWithoutPackage bool // it stays enabled when its package is removed
+	oneshot              bool // it does its work and ends
 	details              resource.State
 }
 

@@ -42,8 +42,8 @@ type Options struct {
 	Bus string
 }
 
-// Type implements resource.Type, resource.Watcher, resource.Actor, resource.Restorer and
-// resource.Detector.
+// Type implements resource.Type, resource.Watcher, resource.Actor, resource.Restorer, resource.Detector,
+// health.Manager and health.Declarer.
 type Type struct {
 	sys     System
 	options Options
@@ -61,6 +61,10 @@ type Want struct {
 	Running *bool `json:"running"`
 	// Enabled says that the unit starts at boot.
 	Enabled *bool `json:"enabled"`
+	// Health is a shell command. Neither Check nor Apply runs it, so a failing check never restarts a service.
+	Health string `json:"health"`
+	// StartTimeout is in seconds. Without it, the service manager decides how long Apply and Act wait for a start.
+	StartTimeout int `json:"startTimeout"`
 }
 
 // The verbs of Act.
@@ -187,31 +191,28 @@ func (c *Type) IsBootingOrStopping(ctx context.Context) bool {
 // action is a parsed verb of Act, with its arguments.
 type action struct {
 	reload, onlyRunning bool
-	verify              bool // the service must keep running afterward
+	startTimeout        int // as in Want
 }
 
 func parseAction(a resource.Action) (action, error) {
-	var args struct {
-		Verify bool `json:"verify"`
-	}
-
+	var args Want
 	if err := resource.Decode(a.Args, &args); err != nil {
 		return action{}, fmt.Errorf("arguments of %q: %w", a.Verb, err)
 	}
 
 	switch a.Verb {
 	case Restart, TryRestart:
-		return action{onlyRunning: a.Verb == TryRestart, verify: args.Verify}, nil
+		return action{onlyRunning: a.Verb == TryRestart, startTimeout: args.StartTimeout}, nil
 	case Reload, TryReload:
-		return action{reload: true, onlyRunning: a.Verb == TryReload, verify: args.Verify}, nil
+		return action{reload: true, onlyRunning: a.Verb == TryReload, startTimeout: args.StartTimeout}, nil
 	}
 
 	return action{}, fmt.Errorf("the action %q is not known; a service knows %q, %q, %q and %q",
 		a.Verb, TryRestart, TryReload, Restart, Reload)
 }
 
-// Act restarts or reloads the service and waits for the result. With the argument "verify", it also returns an error
-// if the service exits within steadyTime.
+// Act restarts or reloads the service and waits for the result. The arguments are the service's desired state, or
+// nil.
 func (c *Type) Act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
 	return withProvider(c, id, func(p provider) (resource.Output, error) {
 		parsed, err := parseAction(a)
@@ -219,40 +220,8 @@ func (c *Type) Act(ctx context.Context, id string, a resource.Action) (resource.
 			return resource.Output{}, err
 		}
 
-		if err := p.act(ctx, id, parsed); err != nil || !parsed.verify {
-			return resource.Output{}, err
-		}
-
-		return resource.Output{}, checkSteady(ctx, p, id)
+		return resource.Output{}, p.act(ctx, id, parsed)
 	})
-}
-
-// steadyTime is how long a verified service must run. A start often succeeds before the service has read its
-// configuration.
-const steadyTime = 5 * time.Second
-
-// checkSteady watches a service that has just been started, and returns an error if it stops or crashes.
-func checkSteady(ctx context.Context, p provider, id string) error {
-	first, err := p.read(ctx, id)
-	if err != nil || first.oneshot {
-		return err
-	}
-
-	hasExited, err := poll(ctx, steadyTime, func() (bool, error) {
-		current, err := p.read(ctx, id)
-		if err != nil {
-			return false, err
-		}
-
-		// The check accepts a stopped service that starts on demand.
-		diff, err := p.check(ctx, id, Want{Running: new(true)})
-		return !diff.Empty() || current.failed || current.restarts > first.restarts, err
-	})
-	if err != nil || !hasExited {
-		return err
-	}
-
-	return fmt.Errorf("it started, but exited within %s: see its log on the machine", steadyTime)
 }
 
 // Done waits for a start or stop in progress, then reports whether the service runs and was (re)started after started.
@@ -263,12 +232,7 @@ func (c *Type) Done(ctx context.Context, id string, a resource.Action, started i
 			return false, err
 		}
 
-		isDone, err := p.done(ctx, id, parsed, time.Unix(0, started))
-		if isDone && err == nil && parsed.verify {
-			err = checkSteady(ctx, p, id)
-		}
-
-		return isDone, err
+		return p.done(ctx, id, parsed, time.Unix(0, started))
 	})
 }
 

@@ -3,6 +3,7 @@ package services
 import (
 	"time"
 
+	"github.com/muster-hq/muster/agent/health"
 	"github.com/muster-hq/muster/agent/resource"
 )
 
@@ -65,7 +66,7 @@ func (u unit) running() (meaning, time.Duration) {
 		return yes, settle
 	case u.active == "failed" && u.job == 0:
 		return no, 0
-	case u.active == "inactive" && (u.triggered || (u.oneshot && u.hasRun)):
+	case u.active == "inactive" && u.mayRest():
 		return either, 0
 	case u.active == "inactive" && u.job == 0:
 		return no, 0
@@ -81,9 +82,17 @@ const (
 	settleJob = 5 * time.Minute
 	// After crashLoopRestarts automatic restarts, a service counts as running only when it has run for stableAfter.
 	crashLoopRestarts = 3
-	stableAfter       = 10 * time.Second
+	stableAfter       = health.MinUptime
 	maxRestartDelay   = 30 * time.Second
 )
+
+// mayRest reports whether it is normal for the unit to be inactive.
+func (u unit) mayRest() bool { return u.triggered || u.skipped || (u.oneshot && u.hasRun) }
+
+// awaitsCondition reports whether a condition has kept a unit from running as w says. Only another start tests it again.
+func (u unit) awaitsCondition(w Want) bool {
+	return u.skipped && u.stopped() && !u.oneshot && w.mustRun()
+}
 
 func (u unit) isActive() bool {
 	return u.active == "active" || u.active == "reloading" || u.active == "refreshing"

@@ -116,7 +116,7 @@ func TestEachActiveStateIsUnderstood(t *testing.T) {
 			`unit Type=oneshot "$RUN"; printf '[Timer]\nOnActiveSec=1h\n' >$U.timer; systemctl start $U.timer`+start,
 			"activating", "true false"),
 		row("socket-activated", `unit "$RUN"; socket; systemctl start $U.socket`, "inactive", "true false"),
-		row("condition", `unit "$RUN" '[Unit]' ConditionPathExists=/none`, "inactive", "false", refused("a condition")),
+		row("condition", `unit "$RUN" '[Unit]' ConditionPathExists=/none`, "inactive", "false", on("! systemctl is-active $U")),
 		row("changed-file",
 			`unit ExecStart=/bin/false Type=oneshot; systemctl start $U || unit "$RUN"; touch -d '1 minute' $U.service`,
 			"failed", "false", started),

@@ -44,7 +44,6 @@ func (s systemd) read(ctx context.Context, id string) (status, error) {
 		failed:               u.active == "failed",
 		startsWithoutPackage: u.file == "enabled",
 		oneshot:              u.oneshot,
-		restarts:             u.restarts,
 		details:              resource.State{"state": u.active + "/" + u.sub, "unitFileState": u.file},
 	}, err
 }
@@ -66,6 +65,7 @@ func (s systemd) check(ctx context.Context, id string, w Want) (resource.Diff, e
 	}
 
 	d := compare(w, u)
+	d.IsUncertain = u.awaitsCondition(w)
 	if !d.Empty() && u.stopped() && (booting || b.bootsOrShutsDown(ctx)) {
 		d.Settle = max(d.Settle, settleJob)
 	}
@@ -90,7 +90,8 @@ func (s systemd) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 	}
 
 	diff := compare(w, u)
-	if diff.Empty() {
+	conn.startTimeout = time.Duration(w.StartTimeout) * time.Second
+	if diff.Empty() && !u.awaitsCondition(w) {
 		return diff, nil
 	}
 
@@ -111,16 +112,32 @@ func (s systemd) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 		}
 	}
 
-	if !start {
-		return diff, nil
+	if start || u.awaitsCondition(w) {
+		return s.start(ctx, conn, u, diff)
 	}
 
-	if err := conn.job(ctx, "StartUnit", u.id); err != nil || !u.oneshot {
+	return diff, nil
+}
+
+// start starts a unit, and completes the difference that apply returns.
+func (s systemd) start(ctx context.Context, b *bus, u unit, diff resource.Diff) (resource.Diff, error) {
+	if err := b.job(ctx, "StartUnit", u.id); err != nil {
 		return diff, err
 	}
 
 	// systemd may forget that a one-shot unit has run, so the agent keeps its own record.
-	return diff, s.recordRun(u)
+	if u.oneshot {
+		return diff, s.recordRun(u)
+	}
+
+	started, err := b.unit(ctx, u.id)
+	if started.skipped {
+		diff.Summary = "warning: systemd did not start " + u.id + ", because a condition of its unit file is not met"
+	} else if u.skipped {
+		diff.Add("running", true, false)
+	}
+
+	return diff, err
 }
 
 // stop stops a unit. If it is being disabled, the triggers that are disabled with it are stopped first, or they would
@@ -180,6 +197,7 @@ func (s systemd) act(ctx context.Context, id string, a action) error {
 		return err
 	}
 
+	conn.startTimeout = time.Duration(a.startTimeout) * time.Second
 	return conn.job(ctx, method, u.id)
 }
 

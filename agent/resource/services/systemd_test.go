@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/agent/health"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/resource/services"
@@ -214,7 +215,8 @@ func stoppedStays(t *testing.T, c *services.Type) {
 
 func verifiedRestart(t *testing.T, c *services.Type) {
 	const exitsSoon = "ExecStart=/bin/sh -c 'sleep 0.5; exit 1'\n"
-	restart := resource.Action{Verb: services.Restart, Args: json.RawMessage(`{"verify":true}`)}
+	restart := resource.Action{Verb: services.Restart}
+	monitor, _ := health.Open(c, t.TempDir()+"/health.json")
 	for name, x := range map[string]struct {
 		settings string
 		works    bool
@@ -226,9 +228,10 @@ func verifiedRestart(t *testing.T, c *services.Type) {
 		"crashes": {exitsSoon + "Restart=always\nRestartSec=0\n", false},
 	} {
 		unitFile(t, name+".service", "[Service]\n"+x.settings)
-		_, err := c.Act(t.Context(), name, restart)
-		if (err == nil) != x.works || (err != nil && !strings.Contains(err.Error(), "exited within 5s")) {
-			t.Errorf("restart of %s: %v", name, err)
+		_, actErr := c.Act(t.Context(), name, restart)
+		problems, err := monitor.Wait(t.Context(), c.Services(t.Context(), name, json.RawMessage(`{"running":true}`)))
+		if err := errors.Join(actErr, err); err != nil || (len(problems) == 0) != x.works {
+			t.Errorf("restart of %s: %v, %v", name, problems, err)
 		}
 
 		systemctl(t, "stop", name)

@@ -100,7 +100,8 @@ func (u *unit) read(p map[string]dbus.Variant) {
 	u.exitStatus = value[int32](p, "ExecMainStatus")
 
 	// systemd has evaluated the unit's conditions, and one was not met.
-	u.skipped = value[uint64](p, "ConditionTimestamp") != 0 && !value[bool](p, "ConditionResult")
+	isUnmet := value[uint64](p, "ConditionTimestamp") != 0 && !value[bool](p, "ConditionResult")
+	u.skipped = isUnmet || u.result == "exec-condition"
 	u.wanted = len(value[[]string](p, "WantedBy"))+len(value[[]string](p, "RequiredBy")) > 0
 	u.oneshot = value[string](p, "Type") == "oneshot" && !value[bool](p, "RemainAfterExit")
 	u.triggers = value[[]string](p, "TriggeredBy")

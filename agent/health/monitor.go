@@ -1,0 +1,276 @@
+package health
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/atomicfile"
+)
+
+const (
+	// Interval is the time between two calls of Monitor.Probe for a resource.
+	Interval = 30 * time.Second
+	// maxFailures is how many probes in a row must fail. One crash fails at most two, because of crashPeriod.
+	maxFailures = 3
+	crashPeriod = 2 * Interval
+)
+
+// Monitor judges the services of a machine, after each change and between changes. It is safe for concurrent use, but
+// there is only one change at a time.
+type Monitor struct {
+	manager Manager
+	file    string
+
+	mu       sync.Mutex
+	record   record
+	failures map[string]int   // probes that have failed in a row, by resource
+	passed   map[string]int64 // Unit.Started of the last run that has passed its check, by unit
+}
+
+// record is what a Monitor must still know after the agent or the machine has restarted.
+type record struct {
+	// Before has the units from before a change, and is nil once that change has been judged. It is never modified.
+	Before map[string]Unit `json:"before"`
+	Boot   string          `json:"boot"` // in which Before was read
+	// Broken has the units that have failed a change, and passed none since. To a retry, they would otherwise look like
+	// units that were broken all along.
+	Broken map[string]breakage `json:"broken"`
+	// Failing has the first output of the probes that keep failing, by resource.
+	Failing map[string]string `json:"failing"`
+}
+
+type breakage struct {
+	Owner    string `json:"owner"`
+	ByReboot bool   `json:"byReboot,omitempty"`
+}
+
+// Open returns a Monitor that keeps its record in a file. If the file is damaged, it returns both an error and a Monitor
+// that works.
+func Open(manager Manager, file string) (*Monitor, error) {
+	m := &Monitor{
+		manager:  manager,
+		file:     file,
+		record:   record{Broken: map[string]breakage{}, Failing: map[string]string{}},
+		failures: map[string]int{},
+		passed:   map[string]int64{},
+	}
+
+	return m, atomicfile.ReadJSON(file, &m.record)
+}
+
+// Save writes the record to disk. Call it after Begin and End, and when Probe reports a change.
+func (m *Monitor) Save() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return atomicfile.WriteJSON(m.file, m.record)
+}
+
+// load returns a copy of the record, of which Failing must not be used.
+func (m *Monitor) load() record {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	r := m.record
+	r.Broken = maps.Clone(r.Broken)
+	return r
+}
+
+// listUnits returns the declared units, and all others that the service manager can list.
+func (m *Monitor) listUnits(ctx context.Context, declared Services) ([]Unit, error) {
+	return m.manager.Units(ctx, slices.AppendSeq([]string{"*.service", "*.socket", "*.mount"}, maps.Keys(declared)))
+}
+
+// HasBegun reports whether a change has yet to be judged.
+func (m *Monitor) HasBegun() bool { return m.load().Before != nil }
+
+// Begin notes the state of all units, before a change does anything that may affect one.
+func (m *Monitor) Begin(ctx context.Context, declared Services) error {
+	units, err := m.listUnits(ctx, declared)
+	if err != nil {
+		return err
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	m.record.Boot = sys.BootID()
+	m.record.Before = map[string]Unit{}
+	for _, u := range units {
+		m.record.Before[u.Name] = u
+	}
+
+	return nil
+}
+
+// Worked reports whether a unit ran, or waited for its socket, before the change.
+func (m *Monitor) Worked(unit string) bool {
+	u := m.load().Before[unit]
+	return u.works() || (u.State == "inactive" && u.HasTrigger)
+}
+
+// Touched returns the units that were started, restarted or reloaded since Begin, by whatever means. A unit that is not
+// declared counts only if it worked before, and only with isPatch if it was just stopped.
+func (m *Monitor) Touched(ctx context.Context, declared Services, isPatch bool) (Services, error) {
+	touched := Services{}
+	before := m.load().Before
+	if before == nil {
+		return touched, nil
+	}
+
+	units, err := m.listUnits(ctx, declared)
+	for _, u := range units {
+		old := before[u.Name]
+		service := declared[u.Name]
+		wasUnsettled := old.State == "activating" || old.hasCrashedWithin(minUptimeAfterCrash)
+		if u.Changed == old.Changed || wasUnsettled || service.IsExempt || !u.isSetup() {
+			continue
+		}
+
+		// A script or a playbook may have stopped the unit on purpose.
+		wasOnlyStopped := !u.isUp() && u.Started == old.Started
+		isExpected := service.MustRun && !isPatch
+		if isExpected || (old.works() && (isPatch || !wasOnlyStopped)) {
+			touched[u.Name] = service
+		}
+	}
+
+	return touched, err
+}
+
+// BrokenBy returns the units that a change of one of the owners has left broken. An owner is what End has received.
+func (m *Monitor) BrokenBy(owners map[string]bool) (units []string) {
+	for name, b := range m.load().Broken {
+		if owners[b.Owner] {
+			units = append(units, name)
+		}
+	}
+
+	return units
+}
+
+// Down returns those of the named units that have failed or stopped.
+func (m *Monitor) Down(ctx context.Context, names []string) (down []string) {
+	units, _ := m.manager.Units(ctx, names) // Wait returns the error
+	for _, u := range units {
+		if u.problem(true) != "" && !u.isBusy() {
+			down = append(down, u.Name)
+		}
+	}
+
+	return down
+}
+
+// End records the problems that a change has left among the judged services. The next change of the same owner, such as
+// an application, has to judge them again.
+func (m *Monitor) End(owner string, judged Services, problems []Problem) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	old := maps.Clone(m.record.Broken)
+	for name := range judged {
+		delete(m.record.Broken, name)
+	}
+
+	hasRebooted := m.record.Before != nil && m.record.Boot != sys.BootID()
+	for _, p := range problems {
+		m.record.Broken[p.Unit] = breakage{Owner: owner, ByReboot: hasRebooted || old[p.Unit].ByReboot}
+	}
+
+	m.record.Before = nil
+}
+
+// StillBroken returns the units that an owner's change has broken and that don't run now, and whether a reboot has
+// broken one of them.
+func (m *Monitor) StillBroken(ctx context.Context, owner string) (names []string, byReboot bool) {
+	names = slices.Sorted(slices.Values(m.BrokenBy(map[string]bool{owner: true})))
+	units, _ := m.manager.Units(ctx, names) // after an error, all of them count
+	for _, u := range units {
+		if u.problem(false) == "" && !u.hasCrashedWithin(minUptimeAfterCrash) {
+			names = slices.DeleteFunc(names, func(name string) bool { return name == u.Name })
+		}
+	}
+
+	return names, slices.ContainsFunc(names, func(name string) bool { return m.load().Broken[name].ByReboot })
+}
+
+// Failure says why the services of a resource are unhealthy, or returns "". The text stays the same until they recover,
+// even if the check's output varies.
+func (m *Monitor) Failure(resource string) string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.record.Failing[resource]
+}
+
+// Probe looks for crashes of a resource's services and runs their checks. It reports whether Failure has changed.
+func (m *Monitor) Probe(ctx context.Context, resource string, services Services) (hasChanged bool) {
+	failure, isStarting, err := m.findFailure(ctx, services)
+	if err != nil || ctx.Err() != nil { // the resource's drift check reports a service manager that doesn't respond
+		return false
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	_, wasFailing := m.record.Failing[resource]
+	if failure == "" {
+		delete(m.failures, resource)
+		delete(m.record.Failing, resource)
+		return wasFailing
+	}
+
+	m.failures[resource]++
+	if wasFailing || isStarting || m.failures[resource] < maxFailures {
+		return false
+	}
+
+	m.record.Failing[resource] = failure
+	return true
+}
+
+// findFailure describes the first unhealthy service, or returns "". A service that is down is ordinary drift, and
+// is ignored here.
+func (m *Monitor) findFailure(ctx context.Context, services Services) (failure string, isStarting bool, err error) {
+	// An init script doesn't count crashes, so it is not worth running without a check.
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(services)), func(name string) bool {
+		return !services[name].MustRun || (services[name].Check == nil && !strings.HasSuffix(name, ".service"))
+	})
+
+	units, err := m.manager.Units(ctx, names)
+	for _, u := range units {
+		switch service := services[u.Name]; {
+		case u.hasCrashedWithin(crashPeriod):
+			return u.Name + " " + keepsRestarting, false, nil
+		case u.problem(true) == "":
+			if isStarting, failed := m.check(ctx, service, u); failed != nil {
+				return failed.Error(), isStarting, nil //nolint:nilerr // it is the result
+			}
+		}
+	}
+
+	return "", false, err
+}
+
+// check runs the health check of a unit that has one, unless a condition keeps the unit from running. isStarting says
+// that the unit has yet to pass for the first time, and still has time for that.
+func (m *Monitor) check(ctx context.Context, s Service, u Unit) (isStarting bool, err error) {
+	if s.Check == nil || u.isSkipped {
+		return false, nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	err = s.Check(ctx)
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err == nil {
+		m.passed[u.Name] = u.Started
+	}
+
+	return m.passed[u.Name] != u.Started && u.Uptime < s.Timeout, err
+}

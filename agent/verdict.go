@@ -1,0 +1,458 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/health"
+	"github.com/muster-hq/muster/agent/risky"
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/resourcetype"
+)
+
+// This file applies the rule of package health to an order: it finds the services to judge, and decides whether a
+// problem reverts the order. Nothing here is journaled. If the agent dies, it judges the order again from the start.
+
+// maxNamedProblems limits the services that an error names.
+const maxNamedProblems = 10
+
+// verdict is the outcome of judging an order's services.
+type verdict struct {
+	judged   health.Services // nil if there was nothing to judge
+	touched  health.Services // those that were restarted or reloaded, by whatever means
+	err      error           // why they could not be judged
+	problems []health.Problem
+	steps    map[string]int // for each unit that the order names, its last step that has run
+	culprit  int            // the step that reports the problems
+	// keepReason says why the problems don't revert the order, or is "".
+	keepReason string
+}
+
+// mayTouchService reports whether a step may start, restart or reload a service. Any step that runs a program may.
+func (s step) mayTouchService() bool {
+	isPassive := slices.Contains([]string{filesType, "directories", "links", "users", "groups"}, s.Type)
+	return !isPassive && s.Verb != wire.VerbForget && s.Verb != wire.VerbUpgrade
+}
+
+// controlsUnit reports whether a step is about exactly one service or container.
+func (s step) controlsUnit() bool { return s.Type == servicesType || s.Type == resourcetype.Containers }
+
+func (ex *execution) isPatch() bool { return len(ex.steps) > 0 && isPatchStep(ex.steps[0].Step) }
+
+// owners returns the set of the applications that the order applies. The owner of a patch or a reboot is "".
+func (ex *execution) owners() map[string]bool {
+	owners := map[string]bool{"": ex.isPatch()}
+	for _, s := range ex.steps {
+		if s.Origin.Application != "" {
+			owners[s.Origin.Application] = true
+		}
+	}
+
+	return owners
+}
+
+// findNewChecks sets ex.newChecks. It must run before the order updates the expectations.
+func (ex *execution) findNewChecks() {
+	checkOf := func(want json.RawMessage) string {
+		var service struct{ Health string }
+		_ = json.Unmarshal(want, &service) // there may be no desired state
+		return service.Health
+	}
+
+	ex.newChecks = map[int]bool{}
+	for _, s := range ex.steps {
+		if s.Type != servicesType {
+			continue
+		}
+
+		if check := checkOf(s.Want); check != "" && check != checkOf(ex.a.store.want(s.Type, s.Resource)) {
+			ex.newChecks[s.num] = true
+		}
+	}
+}
+
+// recordServices notes the state of the machine's services before the first step that may affect one.
+func (ex *execution) recordServices(ctx context.Context, s step) error {
+	a := ex.a
+	if a.health == nil || !s.mayTouchService() || a.health.HasBegun() {
+		return nil
+	}
+
+	err := caller{log: a.log, limit: a.stepTimeout}.guard(ctx, "health", func(ctx context.Context) error {
+		declared := a.watchedServices(ctx)
+		for _, s := range ex.steps {
+			maps.Copy(declared, a.declaredBy(ctx, s.Type, s.Resource, nil))
+		}
+
+		return a.health.Begin(ctx, declared)
+	})
+	if err != nil {
+		return fmt.Errorf("%w: %w", risky.ErrNotBegun, err)
+	}
+
+	return a.retryWrite(ctx, a.health.Save)
+}
+
+// awaitContainer waits until the container of a step is ready, because the later steps may need it. systemd does that
+// for a service, but reports a container as started before its program is. If it doesn't get ready, the order stops.
+func (ex *execution) awaitContainer(ctx context.Context, s step) error {
+	if s.Type != resourcetype.Containers || s.Verb != wire.VerbApply || ex.failed || ex.a.health == nil {
+		return nil
+	}
+
+	if !ex.changed(s.num) && len(ex.a.health.BrokenBy(ex.owners())) == 0 {
+		return nil
+	}
+
+	hasPeers := slices.ContainsFunc(ex.steps[:s.num], func(s step) bool { return s.controlsUnit() && ex.changed(s.num) })
+
+	// If the service manager doesn't respond, conclude finds that out too.
+	ex.unready, _ = ex.a.health.WaitUntilReady(ctx, ex.a.declaredBy(ctx, s.Type, s.Resource, s.Want), hasPeers)
+	ex.failed = len(ex.unready) > 0
+	if ctx.Err() != nil {
+		return errStopping
+	}
+
+	return nil
+}
+
+// conclude keeps or reverts an order after its last step. After a rollback, it replaces the steps' results. Otherwise
+// the caller passes the verdict to markUnhealthy. reach tests the connection after a risky step, and may be nil.
+func (ex *execution) conclude(ctx context.Context, reach func(context.Context) error) (v verdict, err error) {
+	// A machine that is cut off should not wait for its services. But if one of them has stopped the order, only the
+	// verdict knows whether the old version may return.
+	if !ex.hasStoppedAtUnit() {
+		if err := ex.a.confirm(ctx, ex.trial, ex.failureReason(), reach); err != nil {
+			return v, err
+		}
+	}
+
+	if !ex.isUndone() {
+		if v, err = ex.judge(ctx); err != nil {
+			return v, err
+		}
+
+		if err := ex.decide(ctx, v, reach); err != nil {
+			return v, err
+		}
+	}
+
+	if ex.isUndone() {
+		return verdict{}, ex.judgeRollback(ctx)
+	}
+
+	return v, ex.recordVerdict(ctx, v)
+}
+
+func (ex *execution) hasStoppedAtUnit() bool {
+	return len(ex.unready) > 0 || slices.ContainsFunc(ex.steps, func(s step) bool {
+		return s.controlsUnit() && ex.results[s.num].Status == wire.StatusError
+	})
+}
+
+// decide ends the order's trial according to a verdict.
+func (ex *execution) decide(ctx context.Context, v verdict, reach func(context.Context) error) error {
+	failure := ""
+	switch {
+	case len(v.problems) == 0:
+		failure = ex.failureReason()
+	case v.keepReason == "":
+		return ex.a.endTrial(ctx, ex.trial, ex.rejectionOf(v))
+	}
+
+	if err := ex.a.confirm(ctx, ex.trial, failure, reach); err != nil {
+		return err
+	}
+
+	return ex.a.endTrial(ctx, ex.trial, risky.Rejection{})
+}
+
+func (ex *execution) rejectionOf(v verdict) risky.Rejection {
+	rejection := risky.Rejection{Reason: summarize(v.problems) + ex.quote(v), Step: v.culprit}
+	for _, p := range v.problems {
+		rejection.Broken = append(rejection.Broken, p.Unit)
+		num, isNamed := v.steps[p.Unit]
+		isRestarted := isNamed && (ex.changed(num) || ex.results[num].Status == wire.StatusError)
+		if _, isTouched := v.touched[p.Unit]; isTouched && !isRestarted && ex.a.health.Worked(p.Unit) {
+			rejection.Restart = append(rejection.Restart, p.Unit)
+		}
+	}
+
+	return rejection
+}
+
+// judge waits for the services that the order has touched, and for the ones that an earlier attempt has left broken.
+func (ex *execution) judge(ctx context.Context) (v verdict, err error) {
+	m := ex.a.health
+	if m == nil || len(ex.steps) == 0 {
+		return v, nil
+	}
+
+	broken := m.BrokenBy(ex.owners())
+	if !m.HasBegun() && len(broken)+len(ex.newChecks) == 0 {
+		return v, nil
+	}
+
+	declared := ex.listServices(ctx, &v)
+	v.touched, v.err = m.Touched(ctx, declared, ex.isPatch())
+	maps.Copy(v.judged, v.touched)
+	ex.addBroken(ctx, &v, broken, declared)
+	for _, p := range ex.unready {
+		delete(v.judged, p.Unit)
+	}
+
+	if v.err == nil {
+		v.problems, v.err = m.Wait(ctx, v.judged)
+	}
+
+	if ctx.Err() != nil {
+		return v, errStopping
+	}
+
+	v.problems = slices.Concat(ex.unready, v.problems)
+	v.culprit = ex.culpritOf(v)
+	v.keepReason = ex.keepReason(v)
+	return v, nil
+}
+
+// listServices returns what the applications expect of their services after the order. It sets v.steps, and adds the
+// services that steps have started to v.judged.
+func (ex *execution) listServices(ctx context.Context, v *verdict) health.Services {
+	declared := ex.a.watchedServices(ctx)
+	v.steps = map[string]int{}
+	v.judged = health.Services{}
+	isStarted := map[string]bool{}
+	for _, s := range ex.steps {
+		r := ex.results[s.num]
+		if r.Status == wire.StatusSkipped || (s.Verb == wire.VerbAct && r.Status == wire.StatusOK && !r.Changed) {
+			continue
+		}
+
+		for unit, service := range ex.a.declaredBy(ctx, s.Type, s.Resource, s.Want) {
+			declared[unit] = ex.expectationAfter(s, unit, declared[unit], service)
+			v.steps[unit] = s.num
+			isStarted[unit] = isStarted[unit] || ex.newChecks[s.num] || ex.hasStarted(s, unit)
+		}
+	}
+
+	for unit, service := range declared {
+		if isStarted[unit] && service.MustRun {
+			v.judged[unit] = service
+		}
+	}
+
+	return declared
+}
+
+// hasStarted reports whether a step has started, restarted or reloaded its unit.
+func (ex *execution) hasStarted(s step, unit string) bool {
+	needsRunningUnit := strings.HasPrefix(s.Action, "try-")
+	return s.controlsUnit() && ex.changed(s.num) && (!needsRunningUnit || ex.a.health.Worked(unit))
+}
+
+// expectationAfter returns what is expected of a unit after a step. own is what the step itself declares.
+func (ex *execution) expectationAfter(s step, unit string, earlier, own health.Service) health.Service {
+	switch {
+	case s.Verb == wire.VerbRelease || s.Verb == wire.VerbForget:
+		return health.Service{IsExempt: true}
+	case !s.controlsUnit() && earlier.Check != nil: // a playbook has no checks
+		return earlier
+	case own.MustRun || own.IsExempt || !s.controlsUnit():
+		return own
+	}
+
+	// The step leaves the state to another application, or to the administrator.
+	if ex.hasStarted(s, unit) {
+		earlier.MustRun = true
+		earlier.IsExempt = false
+	}
+
+	return earlier
+}
+
+// addBroken adds the units that an earlier attempt has left broken to v.judged. It starts the ones that are down,
+// because a retry may find that all its steps are done.
+func (ex *execution) addBroken(ctx context.Context, v *verdict, broken []string, declared health.Services) {
+	if ex.failed { // the order has not got far enough to repair them
+		return
+	}
+
+	for _, unit := range ex.a.health.Down(ctx, broken) {
+		if _, isTouched := v.judged[unit]; !isTouched && declared[unit].MustRun && !ex.isPatch() {
+			call := caller{log: ex.a.log, c: ex.a.types.Get(servicesType), limit: ex.a.stepTimeout}
+			_, _ = call.apply(ctx, unit, json.RawMessage(`{"running":true}`)) // the wait finds out why it fails
+		}
+	}
+
+	for _, unit := range broken {
+		v.judged[unit] = declared[unit]
+	}
+}
+
+// culpritOf returns the step that reports the problems of a verdict.
+func (ex *execution) culpritOf(v verdict) int {
+	for _, p := range v.problems {
+		if num, ok := v.steps[p.Unit]; ok {
+			return num
+		}
+	}
+
+	return ex.defaultCulprit()
+}
+
+// defaultCulprit returns the step that reports a service which no step names. A retry repeats that step, so it should
+// not be a script that has succeeded.
+func (ex *execution) defaultCulprit() int {
+	for _, s := range slices.Backward(ex.steps) {
+		if s.Verb == wire.VerbApply && !s.Once {
+			return s.num
+		}
+	}
+
+	return max(len(ex.steps)-1, 0)
+}
+
+// keepReason says why the problems of a verdict must not revert the order, or returns "".
+func (ex *execution) keepReason(v verdict) string {
+	// A service that replaces a working one under another name has a version to return to as well.
+	hasOldVersion := slices.ContainsFunc(v.problems, func(p health.Problem) bool { return ex.a.health.Worked(p.Unit) })
+	for unit, num := range v.steps {
+		hasOldVersion = hasOldVersion || (ex.steps[num].Verb == wire.VerbRelease && ex.a.health.Worked(unit))
+	}
+
+	switch {
+	case slices.ContainsFunc(v.problems, health.Problem.IsStarting):
+		return "it may be migrating its data"
+	case slices.ContainsFunc(ex.steps, func(s step) bool { return s.Once }):
+		return "a command with once may have migrated its data"
+	case ex.trial == nil:
+		return "this is its first installation"
+	case !ex.trial.IsOpen():
+		return "this attempt has changed nothing"
+	case ex.trial.Irreversible == "" && !hasOldVersion && len(ex.trial.Marks) == 0:
+		return "it did not run before this change either"
+	}
+
+	return ex.trial.Irreversible
+}
+
+// judgeRollback waits for the services that a rollback has restored, and reports the outcome in the steps' results.
+func (ex *execution) judgeRollback(ctx context.Context) error {
+	m := ex.a.health
+	if m == nil || len(ex.steps) == 0 {
+		ex.markUndone("")
+		return nil
+	}
+
+	v := verdict{culprit: ex.trial.Step}
+	declared := ex.a.watchedServices(ctx)
+	v.judged, v.err = m.Touched(ctx, declared, false)
+	for _, unit := range ex.trial.Broken {
+		service := declared[unit]
+		service.MustRun = true
+		v.judged[unit] = service
+	}
+
+	maps.DeleteFunc(v.judged, func(unit string, _ health.Service) bool { return !m.Worked(unit) })
+	if v.err == nil {
+		v.problems, v.err = m.Wait(ctx, v.judged)
+	}
+
+	switch {
+	case ctx.Err() != nil:
+		return errStopping
+	case len(v.problems) > 0:
+		ex.markUndone("; the old version does not work either: " + summarize(v.problems))
+	case len(v.judged) > 0 && v.err == nil:
+		ex.markUndone("; the old version is running again")
+	default:
+		ex.markUndone("")
+	}
+
+	return ex.recordVerdict(ctx, v)
+}
+
+// recordVerdict stores which services are broken. If that is unknown, it leaves them to the next order.
+func (ex *execution) recordVerdict(ctx context.Context, v verdict) error {
+	if v.judged == nil || v.err != nil {
+		return nil
+	}
+
+	ex.a.health.End(ex.steps[v.culprit].Origin.Application, v.judged, v.problems)
+	return ex.a.retryWrite(ctx, ex.a.health.Save)
+}
+
+// unhealthyReason returns the error of an order that is kept although its services have problems, or "".
+func (ex *execution) unhealthyReason(v verdict) string {
+	advice := "; nothing was undone, because " + v.keepReason
+	switch {
+	case v.err != nil:
+		return "the services could not be checked: " + v.err.Error() + ex.quote(v)
+	case len(v.problems) == 0:
+		return ""
+	case ex.isPatch():
+		advice = ", but ran before the patch or reboot: repair the unit, " +
+			"or give it up with systemctl disable and systemctl reset-failed"
+	case !ex.a.local:
+		advice += ": correct the change, or go back with muster revert"
+	}
+
+	return summarize(v.problems) + advice + ex.quote(v)
+}
+
+// markUnhealthy fails the culprit of a verdict that has an unhealthyReason.
+func (ex *execution) markUnhealthy(v verdict) {
+	text := ex.unhealthyReason(v)
+	if text == "" {
+		return
+	}
+
+	ex.mu.Lock()
+	defer ex.mu.Unlock()
+	r := &ex.results[v.culprit]
+	r.Error = text
+	r.Output = nil
+	if r.Status != wire.StatusInterrupted {
+		r.Status = wire.StatusError
+	}
+}
+
+// summarize describes problems in one line that quotes no program.
+func summarize(problems []health.Problem) string {
+	var parts []string
+	for _, p := range problems[:min(len(problems), maxNamedProblems)] {
+		parts = append(parts, p.Unit+" "+p.Reason)
+	}
+
+	if more := len(problems) - len(parts); more > 0 {
+		parts = append(parts, fmt.Sprintf("and %d more", more))
+	}
+
+	return strings.Join(parts, ", ")
+}
+
+// quote returns the lines that explain the problems of a verdict, each after a line break.
+func (ex *execution) quote(v verdict) (text string) {
+	if r := ex.results[v.culprit]; r.Status == wire.StatusError || r.Status == wire.StatusInterrupted {
+		return "\n" + r.Error
+	}
+
+	// Summaries show the last line, which should belong to the first problem.
+	for _, p := range slices.Backward(v.problems[:min(len(v.problems), maxNamedProblems)]) {
+		text += strings.TrimRight("\n"+p.Output, "\n")
+	}
+
+	// The orchestrator masks the current secrets, but no longer knows the ones that the order replaces.
+	for _, num := range v.steps {
+		s := ex.steps[num]
+		_, current := resourcetype.CutSecrets(s.Want)
+		_, old := resourcetype.CutSecrets(ex.a.store.want(s.Type, s.Resource))
+		text = old.MaskText(current.MaskText(text))
+	}
+
+	return text
+}
