@@ -172,7 +172,7 @@ files:
       makestep 1 3
       rtcsync
 services:
-  - {name: "${base_system.chrony_service}", when: "${base_time_sync}"}
+  - {name: "${base_system.chrony_service}", when: "${base_time_sync}", health: chronyc -n activity}
 sshkeys:
   - name: keys
     each: "${base_admins}"

@@ -165,7 +165,7 @@ files:
       HTTPS_PROXY="${docker_proxy?j_string}"
       NO_PROXY="${docker_no_proxy?join(',')}"
       </#if>
-services: [docker]
+services: [{name: docker, health: docker -H unix:///run/docker.sock version >/dev/null}]
 commands:
   - name: docker-in-use
     guard: true

@@ -148,7 +148,7 @@ files:
       <#list mariadb_options as name, value>
       ${name} = <#if value?is_boolean>${value?then('ON', 'OFF')}<#else>"${value?string?replace('\\', '\\\\')?replace('"', '\\"')}"</#if>
       </#list>
-services: [mariadb]
+services: [{name: mariadb, health: mariadb-admin ping, startTimeout: 600}]
 # Statements go to the client's standard input. The schemas keep quotes out of the names in them, and a password is hashed first.
 commands:
   - name: mariadb-in-use

@@ -113,7 +113,13 @@ files:
     content: |
       # Managed by Muster.
       ARGS=@/etc/prometheus/node-exporter.flags
-services: [prometheus-node-exporter]
+services:
+  - name: prometheus-node-exporter
+    # With TLS or users, the response is a refusal.
+    health: |
+      timeout 10 bash -ec 'exec 3<>"$0"; env printf "GET / HTTP/1.0\r\n\r\n" >&3; grep -q ^HTTP/ <&3' \
+        /dev/tcp/${(node_exporter_address == '')?then('127.0.0.1', node_exporter_address)}/${node_exporter_port?c} ||
+        { echo 'the exporter does not answer'; exit 1; }
 commands:
   - name: node-exporter-in-use
     guard: true

@@ -185,7 +185,10 @@ files:
       <#list postgresql_extra_access as line>
       ${line}
       </#list>
-services: ["postgresql@${postgresql_version}-main"]
+services:
+  - name: "postgresql@${postgresql_version}-main"
+    startTimeout: 600
+    health: /usr/lib/postgresql/${postgresql_version}/bin/pg_isready -h localhost -p ${postgresql_port?c} -U postgres
 commands:
   - name: postgresql-in-use
     guard: true
@@ -323,5 +326,4 @@ commands:
         systemctl reload "$UNIT"
       else
         systemctl restart "$UNIT"
-        ask ''
       fi

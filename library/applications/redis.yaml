@@ -174,7 +174,14 @@ files:
       ${name} ${value?is_boolean?then(value?then('yes', 'no'), value)}
       </#list>
       </#list>
-services: [redis-server]
+services:
+  - name: redis-server
+    startTimeout: 600
+    # A refusal shows that the server responds too, so the check needs no password.
+    health: |
+      socket=$(sed -n 's/^unixsocket //p' /etc/redis/redis.conf | tail -n 1 | tr -d '"')
+      reply=$(redis-cli -s "$socket" ping 2>&1) || true
+      case $reply in PONG|NOAUTH*|NOPERM*|MASTERDOWN*) ;; *) echo "$reply"; exit 1;; esac
 commands:
   - name: redis-in-use
     guard: true

@@ -262,7 +262,17 @@ files:
       <#list match.options as keyword, value><@option keyword value/></#list>
       </#list>
 # Where a socket starts sshd, the service stays disabled. Enabling it adds an alias, and systemd can then lose track of the running sshd.
-services: [{name: "${ssh_hardening_system.service}", running: true, enabled: null}]
+services:
+  - name: "${ssh_hardening_system.service}"
+    running: true
+    enabled: null
+    # sshd and fail2ban would take a connection every 30 seconds for an attack.
+    health: |
+      if systemctl -q is-active "${ssh_hardening_system.service}.socket"; then exit 0; fi
+      config=$(sshd -T)
+      for port in $(echo "$config" | sed -n 's/^listenaddress .*://p'); do
+        grep -qsE ":$(printf %04X "$port") [0:]+ 0A " /proc/net/tcp /proc/net/tcp6 || { echo "sshd does not listen on port $port"; exit 1; }
+      done
 commands:
   - name: ssh-hardening-in-use
     guard: true
