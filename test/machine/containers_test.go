@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/muster-hq/muster/test/lab/guest"
 )
@@ -30,7 +29,7 @@ applications:
         image: registry.example.org/${shop_image}
         registryLogin: ${login}
         ports: ["127.0.0.1:8080:8080"]
-        volumes: ["shop-data:/data", "/etc/shop.motd:/www/motd:ro"]
+        volumes: ["shop-data:/data:ro", "/etc/shop.motd:/www/motd:ro"]
         environment: {DATABASE_URL: "postgres://shop:${shop_password}@db/shop"}
         health: wget -qO- http://127.0.0.1:8080/
         startTimeout: 5
@@ -133,7 +132,7 @@ func TestUnhealthyImageIsRolledBack(t *testing.T) {
 	}
 
 	shown += r.musterFails(r.setImage("shop:broken")...)
-	r.contains(shown, "rolled back to the previous version", "not healthy within 5 seconds", "Connection refused",
+	r.contains(shown, "the old version is running again", "not healthy within 5 seconds", "Connection refused",
 		"cannot reach postgres://shop:***")
 	r.expect(fetchPage(8080, ""), "one")
 	r.expectNoSecrets(shown)
@@ -149,8 +148,8 @@ func TestContainerThatFailsStopsTheRollout(t *testing.T) {
 	r.applyContainers("shop")
 
 	untouched := second.containerID("shop")
-	r.contains(r.musterFails(append(r.setImage("shop:broken"), "--batch", "1")...), "rolled back")
-	r.contains(r.musterFails(append(r.setImage("shop:crashing"), "--batch", "1")...), "rolled back", "no such table")
+	r.contains(r.musterFails(append(r.setImage("shop:broken"), "--batch", "1")...), "running again")
+	r.contains(r.musterFails(append(r.setImage("shop:crashing"), "--batch", "1")...), "running again", "no such table")
 	r.expect(fetchPage(8080, ""), "one")
 	if second.containerID("shop") != untouched {
 		t.Error("the rollout has reached the second host")
@@ -259,17 +258,39 @@ func TestContainerThatTurnsUnhealthyIsReportedButNotRestarted(t *testing.T) {
 	r.muster("env", "edit", r.site.Env, "--drift", "enforce", "--yes")
 	first := r.containerID("shop")
 
-	r.limit = time.Minute
 	r.sh("podman exec shop busybox rm /www/index.html")
-	r.waitSh("podman inspect -f {{.State.Health.Status}} shop | grep -x unhealthy")
-	r.waitMuster([]string{"drift", "list", host}, "its health check fails")
-	r.contains(r.musterFails("host", "reapply", host), "404 Not Found")
+	r.waitMuster([]string{"drift", "list", host}, "its health check exited with status 1", "404 Not Found")
+	r.contains(r.musterFails("apply", "site", "--yes"), "404 Not Found")
 
 	r.sh("podman exec shop sh -c 'echo one >/www/index.html'; podman healthcheck run shop")
 	r.waitDrift(0)
 	if r.containerID("shop") != first {
 		t.Error("the failing health check has restarted the container")
 	}
+}
+
+func TestContainerWithABadMountedFileIsRolledBack(t *testing.T) {
+	r := startWithRegistry(t)
+	declare := func(script string) []string {
+		r.local("site/muster.yaml", fmt.Sprintf(`site: mounted
+applications:
+  shop:
+    parameters: [{key: login, schema: {secret: true}}]
+    files: [{path: /etc/shop.sh, content: %q}]
+    containers:
+      - name: shop
+        image: registry.example.org/shop:1
+        registryLogin: ${login}
+        command: [sh, /start]
+        volumes: ["/etc/shop.sh:/start", "shop-data:/data"]
+roles: {web: {hosts: "*", applications: [shop]}}`, script))
+		return []string{"apply", "site", "--yes"}
+	}
+
+	r.muster(declare("exec sleep 1000")...)
+	r.failsOnHost(declare("echo unknown option; exit 2"), "unknown option", "the old version is running again")
+	r.expect("podman exec shop cat /start", "exec sleep 1000")
+	r.muster(declare("exec sleep 2000")...)
 }
 
 func TestContainerWithItsOwnInitIsProcessOne(t *testing.T) {

@@ -105,8 +105,8 @@ func TestContainerMayMigrateForTheStartPeriodOfItsImage(t *testing.T) {
 	r.expect("podman exec db cat /data/db/starts", "1\n2")
 
 	// Once the container has been healthy, the rest of the start period doesn't hide a failure.
-	r.sh(askRedis("del schema") + "; for i in 1 2 3; do podman healthcheck run db || true; done")
-	r.waitMuster([]string{"drift", "list", host}, "its health check fails")
+	r.sh(askRedis("del schema"))
+	r.waitMuster([]string{"drift", "list", host}, "its health check exited")
 }
 
 func TestContainerThatStillMigratesAtItsTimeoutIsLeftRunning(t *testing.T) {

@@ -73,6 +73,38 @@ func TestAnsibleRolesRunWithACurrentAnsible(t *testing.T) {
 	r.behavior("KilledAgentLeavesNoAnsible", reportsInterruptedRun)
 }
 
+func TestPlaybookThatBreaksItsServiceStopsAtTheCanary(t *testing.T) {
+	r := start(t)
+	second := r.addHost("web2")
+	r.offerAnsible()
+	second.offerAnsible()
+	declare := func(program string, observes bool) []string {
+		r.local("site/muster.yaml", `{site: legacy, roles: {all: {hosts: "*", applications: [legacy]}}}`)
+		r.local("site/applications/legacy/application.yaml", fmt.Sprintf(`packages: [shop]
+trees: [{name: project, path: /var/lib/legacy}]
+playbooks: [{name: site, tree: project, playbook: site.yml, observe: %t}]`, observes))
+		r.local("site/"+legacyDir+"site.yml", fmt.Sprintf(`- hosts: all
+  gather_facts: false
+  tasks:
+    - {copy: {content: %q, dest: /etc/shop.sh}, notify: restart}
+    - systemd: {name: shop, state: started}
+  handlers: [{name: restart, systemd: {name: shop, state: restarted}}]`, program))
+		return []string{"apply", "site", "--yes", "--canary", host, "--batch", "1"}
+	}
+
+	r.muster(declare("exec sleep 1d", false)...)
+	untouched := second.sh(shopRun)
+	for range 2 {
+		r.failsOnHost(declare("echo no license; sleep 5; exit 1", false), "no license", "has run a playbook", "muster revert")
+		second.expect(shopRun, untouched)
+	}
+
+	// The verdict must rest on the drift that each change leaves, and not on the report before it.
+	r.muster(declare("exec sleep 2d", false)...)
+	r.failsOnHost(declare("exec sleep 3d", true)[:3], "playbook site")
+	r.muster(declare("exec sleep 3d", false)...)
+}
+
 // offerAnsible makes Ansible and the packages of the role shop available in the guest.
 func (r *rig) offerAnsible() {
 	repo := guest.NewRepo(r.t)

@@ -28,7 +28,7 @@ func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
 		"--canary", host)
 	t.Log(out)
 	r.contains(out, "the canary failed", "1 failed, 1 waiting", "shop")
-	canary.sh("! systemctl is-active shop")
+	canary.expect("systemctl is-active shop; cat /etc/shop.sh", "active\nexec sleep 10000")
 	r.expect(observe, untouched)
 	r.contains(r.muster("rollout", "show", "--host", host, "-o", "jsonpath={.tasks[0].ended}"), "+0000")
 
