@@ -512,6 +512,10 @@ func (d *Dispatcher) onResult(ctx context.Context, l *link, data []byte) error {
 func (d *Dispatcher) commitResult(ctx context.Context, agent *model.Agent, result wire.Result) error {
 	what := "result of agent " + agent.ID
 	record := func(tx *state.Tx) error {
+		if err := agents.RecordProgress(tx, agent.ID, result.Order, result.Reached); err != nil {
+			return err
+		}
+
 		return agents.RecordResult(tx, agent.ID, result.Order, stepOutcomes(result))
 	}
 

@@ -529,9 +529,13 @@ func objectMatches(server, local *ordered.Object) bool {
 		keys = slices.Concat(keys, server.Keys())
 	}
 
-	return !slices.ContainsFunc(keys, func(key string) bool {
-		return !fieldMatches(key, server.Get(key), local.Get(key), isResource)
-	})
+	for _, key := range keys {
+		if !fieldMatches(key, server.Get(key), local.Get(key), isResource) {
+			return false
+		}
+	}
+
+	return true
 }
 
 // fieldMatches is matches for one field of an object. The comparison is exact if exact is set, and for fields in which

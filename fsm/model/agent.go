@@ -245,6 +245,7 @@ type Order struct {
 	Issued   time.Time `json:"issued"`
 	Expires  time.Time `json:"expires"`
 	Answered bool      `json:"answered,omitempty"` // the agent has replied at least once
+	Reached  int       `json:"reached,omitempty"`  // see dispatch/wire.Result
 	Cancel   bool      `json:"cancel,omitempty"`
 	Done     bool      `json:"done,omitempty"`
 }

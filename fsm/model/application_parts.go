@@ -112,6 +112,12 @@ type Service struct {
 
 	// Running is whether the service runs now. If it is set, `enabled` only controls starting at boot.
 	Running *bool `json:"running,omitempty"`
+	// Health is a shell command that exits with status 0 if the service works. It runs as root, after each start or
+	// reload and then every 30 seconds.
+	Health string `json:"health,omitempty"`
+	// StartTimeout is the number of seconds within which the service must start and pass `health`, up to 600. The
+	// default is 60 for `health`, and the unit's own timeout for the start.
+	StartTimeout *int `json:"startTimeout,omitempty"`
 	Handling
 	Declaration
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/internal/pattern"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
 	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
@@ -157,6 +158,15 @@ func (c *checker) machineName(kind, name string, form *regexp.Regexp, letters st
 func (s *Service) validate(c *checker) {
 	c.machineName("service", s.Name, serviceName(), "letters, digits and - . _ : @ \\")
 	c.unique("service", s.Name)
+
+	switch {
+	case s.StartTimeout != nil && (*s.StartTimeout < 1 || *s.StartTimeout > resourcetype.MaxStartTimeout):
+		c.fail("service %s: startTimeout must be 1 to %d seconds", s.Name, resourcetype.MaxStartTimeout)
+	case len(s.Health) > maxRiskyCommand || strings.ContainsRune(s.Health, 0):
+		c.fail("service %s: health has a NUL character or more than %d bytes: put it into a script", s.Name, maxRiskyCommand)
+	case s.HasHealthRule() && !s.FollowsFiles():
+		c.fail("service %s: health and startTimeout need enabled or running: set them where the service is managed", s.Name)
+	}
 }
 
 func (f *File) validate(c *checker) {

@@ -24,7 +24,7 @@ type Task struct {
 	Status      TaskStatus `json:"status,omitempty"`
 	Error       string     `json:"error,omitempty"` // never empty when Status is ERROR
 	Interrupted bool       `json:"interrupted,omitempty"`
-	Undone      bool       `json:"undone,omitempty"`   // the agent undid its risky change; Status is ERROR
+	Undone      bool       `json:"undone,omitempty"`   // the agent undid its change; Status is ERROR
 	Resolved    bool       `json:"resolved,omitempty"` // it failed, and a later change, which may be deleted, repaired it
 	Changed     bool       `json:"changed,omitempty"`
 	Output      string     `json:"output,omitempty"`

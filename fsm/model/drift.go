@@ -5,7 +5,10 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"slices"
 	"time"
+
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Drift describes a resource whose actual state differs from its desired state (contract section 3.6).
@@ -130,6 +133,17 @@ type MonitoringAlert struct {
 
 // Title returns the path of a file or directory, and the name of any other resource.
 func (d *DriftRow) Title() string { return cmp.Or(d.Path, d.Name) }
+
+// HasApplied reports whether a task of the change has succeeded on a drifted resource. The tasks must be loaded.
+func (c *Change) HasApplied(drift *DriftRow) bool {
+	return slices.ContainsFunc(c.Tasks, func(task Task) bool { return task.Status == TaskOK && drift.IsOf(&task) })
+}
+
+// IsOutage reports whether the drift is a service or container that is down or unhealthy, and is not waived.
+func (d *DriftRow) IsOutage() bool {
+	observed, _ := resourcetype.ParseObject(d.Observed) // it is empty if it was too large
+	return d.Sync == SyncDrifted && (observed["running"] == false || observed[resourcetype.Unhealthy] != nil)
+}
 
 // IsOf reports whether the drift concerns the resource of a task.
 func (d *DriftRow) IsOf(task *Task) bool {

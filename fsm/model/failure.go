@@ -75,7 +75,7 @@ func (c *Change) Failure(isOpen func(*Task) bool) *HostFailure {
 	full := Failure{Change: c.OrderNum, Application: cause.Origin.Application, Resource: cause.Label()}
 	text := cause.Error
 	if cause == undoneFor {
-		text = c.Tasks[0].Error // the report of the undo
+		text = c.undoReport().Error
 	}
 
 	full.Error = errorLine(strings.TrimPrefix(text, full.Resource+": "))

@@ -108,7 +108,8 @@ func format2Field(v preserver) string {
 		return cmp.Or(nameIf("ensure", v.Latest()), nameIf("recommends", v.Recommends != nil),
 			nameIf("repository", v.Repository != ""))
 	case *Service:
-		return nameIf("running", v.Running != nil)
+		return cmp.Or(nameIf("running", v.Running != nil), nameIf("health", v.Health != ""),
+			nameIf("startTimeout", v.StartTimeout != nil))
 	case *UserResource:
 		return v.format2Field()
 	case *GroupResource:

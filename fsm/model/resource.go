@@ -169,6 +169,9 @@ func (s *Service) Ref() ResourceRef { return ResourceRef{TypeServices, s.Name, s
 // Runs returns whether the service should run now, or nil if that is left as it is.
 func (s *Service) Runs() *bool { return cmp.Or(s.Running, s.Enabled) }
 
+// HasHealthRule reports whether the service specifies Health or StartTimeout.
+func (s *Service) HasHealthRule() bool { return s.Health != "" || s.StartTimeout != nil }
+
 // FollowsFiles reports whether the service restarts when a file of its application changes. A format 2 application
 // lists another application's service without a state, so that handlers can name it. Only they restart it.
 func (s *Service) FollowsFiles() bool { return s.Runs() != nil || !s.binding.Expanded }
@@ -191,6 +194,14 @@ func (s *Service) Apply() (string, map[string]any) {
 	want := map[string]any{"running": *runs}
 	if s.Enabled != nil {
 		want["enabled"] = *s.Enabled
+	}
+
+	if s.Health != "" {
+		want["health"] = s.Health
+	}
+
+	if s.StartTimeout != nil {
+		want["startTimeout"] = *s.StartTimeout
 	}
 
 	switch {

@@ -81,8 +81,22 @@ func (c *checker) command(label string, argv []string) {
 	}
 }
 
-// UndoneText is the error of the tasks of an undone change, except for the first, which says why.
-const UndoneText = "undone with the rest of the risky change"
+// UndoneText is the error of the tasks of an undone change, except for the one that carries the agent's report.
+const UndoneText = "undone with the rest of the change"
+
+// FirstTask returns the index of the first task with a status, or -1. It passes over the tasks that were only undone
+// with the rest of their change, if another one says why.
+func FirstTask(tasks []Task, status TaskStatus) int {
+	first := slices.IndexFunc(tasks, func(t Task) bool { return t.Status == status })
+	return max(first, slices.IndexFunc(tasks, func(t Task) bool { return t.Status == status && t.Error != UndoneText }))
+}
+
+// undoReport returns the task whose error is the agent's report of a rollback, or nil.
+func (c *Change) undoReport() *Task {
+	return find(c.Tasks, func(t *Task) bool {
+		return strings.HasPrefix(t.Error, "undone: ") || strings.HasPrefix(t.Error, "undone in part: ")
+	})
+}
 
 // UndoneSummary returns a one-line explanation such as "undone: the bus did not answer" if the agent undid the change,
 // and "" otherwise. The result contains no secrets, so anyone who may read the host may see it. The tasks must be
@@ -93,30 +107,32 @@ func (c *Change) UndoneSummary() string {
 		return ""
 	}
 
-	line, _, _ := strings.Cut(c.Tasks[0].Error, "\n")
-	if len(c.Secrets) > 0 || !strings.HasPrefix(line, "undone") {
+	report := c.undoReport()
+	if len(c.Secrets) > 0 || report == nil {
 		return "undone by the agent"
 	}
 
+	line, _, _ := strings.Cut(report.Error, "\n")
 	return PlainText(line)
 }
 
-// undoneCause returns the task that caused the agent to undo the change, or nil if the change was not undone. If no
-// task failed, the cause is a check or the lost connection, and the result is the first risky task.
+// undoneCause returns the task that caused the agent to undo the change, or nil if the change was not undone. If the
+// cause is a risky check or the lost connection, the result is the first risky task.
 func (c *Change) undoneCause() *Task {
-	// The first task carries the agent's report, whichever task failed.
-	if c.UndoneSummary() == "" || !strings.HasPrefix(c.Tasks[0].Error, "undone") {
+	report := c.undoReport()
+	if report == nil || c.UndoneSummary() == "" {
 		return nil
 	}
 
+	// The task of a broken service carries the report itself. Otherwise the first task does, whichever has failed.
 	var num int
-	_, reason, _ := strings.Cut(c.Tasks[0].Error, ": ")
+	_, reason, _ := strings.Cut(report.Error, ": ")
 	if _, err := fmt.Sscanf(reason, "task %d failed", &num); err != nil {
 		num = slices.IndexFunc(c.Tasks, func(t Task) bool { return t.Risky != nil })
 	}
 
-	if num < 0 || num >= len(c.Tasks) {
-		return nil
+	if report != &c.Tasks[0] || num < 0 || num >= len(c.Tasks) {
+		return report
 	}
 
 	return &c.Tasks[num]

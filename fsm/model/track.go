@@ -82,6 +82,8 @@ type Track struct {
 	Hotfixes    []Revision `json:"hotfixes"`              // hotfixes since the last promotion, the oldest first
 	Differences int        `json:"differences"`           // number of objects that a promotion would change
 	MayPromote  bool       `json:"mayPromote"`            // the caller can promote to it
+	// Blocked says why a promotion would be refused, such as a service that is down in the source environment.
+	Blocked string `json:"blocked,omitempty"`
 }
 
 // PromotionDiff shows how a promotion would change the objects that the caller may read. It never shows a secret.

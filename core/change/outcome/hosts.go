@@ -3,9 +3,10 @@ package outcome
 import (
 	"cmp"
 	"slices"
-	"time"
+	"strings"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -336,10 +337,15 @@ func (j *judge) judgeDrift(h *host) {
 			j.noteException(h, what, string(model.DriftReportOnly))
 		case !j.answersFor(h, row.AppID):
 			j.noteException(h, what, j.exclusionReason(h))
-		case hasLimit && (!h.isVisible || row.Since.After(j.scope.DriftBefore)):
+		case hasLimit && (!h.isVisible || row.Since.After(j.scope.DriftBefore)) && !j.followsDelivery(h, row):
 			j.noteException(h, what, "not part of this change")
-		case j.isJustRestored(row):
-			j.addHost(h, running("waiting for the next report of "), "")
+		case row.IsOutage():
+			if j.See.Secrets(resolve.HostSecrets(j.State, h.Row.ID)) {
+				row = agents.WithOutput(row)
+			}
+
+			subject, detail, _ := strings.Cut(row.Message, ": ")
+			j.addRepair(h, failed(subject+" does not work on ", j.repairCommand(h, row.AppID, "drift reapply")), detail)
 		default:
 			j.addRepair(h, failed(what+" on ", j.repairCommand(h, row.AppID, "drift reapply")), "")
 		}
@@ -355,18 +361,14 @@ func (j *judge) judgeDrift(h *host) {
 	}
 }
 
-// reportDelay is how long an agent may take to report the end of drift, after the result of the change that ended it.
-const reportDelay = 10 * time.Second
-
-// isJustRestored reports whether a change has applied a drifted resource too recently for its row to be trusted.
-func (j *judge) isJustRestored(drift *model.DriftRow) bool {
-	restores := func(task model.Task) bool { return task.Status == model.TaskOK && drift.IsOf(&task) }
+// followsDelivery reports whether drift has appeared on a resource that one of the scope's own changes has just applied.
+func (j *judge) followsDelivery(h *host, drift *model.DriftRow) bool {
 	for change := range agents.NewestChanges(j.State, drift.HostID, 0) {
-		if j.State.Now().Sub(change.Ended) > reportDelay || change.Ended.Before(drift.Since) {
+		if !h.isVisible || !j.hasDelivered(h, change.Rollouts()...) {
 			break
 		}
 
-		if slices.ContainsFunc(lookup.WithTasks(j.State, change).Tasks, restores) {
+		if !drift.Since.Before(change.Created) && lookup.WithTasks(j.State, change).HasApplied(drift) {
 			return true
 		}
 	}

@@ -49,14 +49,9 @@ func ApplyResources(r revision.View, host *model.HostRow, resources []model.Orig
 	return p.draft
 }
 
-// RestartService plans to restart one service of an application on a host. The task fails unless the service then keeps
-// running, because no later task would notice that it has exited.
+// RestartService plans to restart one service of an application on a host.
 func RestartService(r revision.View, ctx *model.ContextRow, s *model.Service) Draft {
-	return planTasks(r, ctx, "", func(p *planner) {
-		task := p.serviceAction(s, "restart")
-		task.Args = model.ToJSON(map[string]bool{"verify": true})
-		p.add(task)
-	})
+	return planTasks(r, ctx, "", func(p *planner) { p.add(p.serviceAction(s, "restart")) })
 }
 
 // ReloadService plans to reload one service of an application on a host.
@@ -193,9 +188,10 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 		}
 
 		// Files that the first attempt wrote will not change again, so their service needs an explicit restart. For a
-		// released service, the agent decides whether it keeps running.
+		// released service, the agent decides whether it keeps running. After an attempt, it also knows whether the restart
+		// is still due, and a second one could interrupt a migration.
 		restart := restartOf(retry, len(draft.Tasks))
-		if filesChanged && task.Verb != VerbRelease && !hasUnconditional(old.Tasks[i:], &restart) {
+		if filesChanged && task.Verb != VerbRelease && !task.Attempted() && !hasUnconditional(old.Tasks[i:], &restart) {
 			draft.Tasks = append(draft.Tasks, restart)
 		}
 	}
@@ -501,11 +497,15 @@ func Refresh(was, is revision.View, change *model.Change) Draft {
 
 // DeclaredTask returns the task that applies the resource of another task as a view declares it, or an empty task.
 func DeclaredTask(view revision.View, task *model.Task) *model.Task {
-	if p := plannerOf(view, task.AppID); p != nil {
-		if res := p.app.Document.Resource(task.Origin.Type, task.Origin.Name); res != nil {
-			return new(p.plan(res))
-		}
+	p := plannerOf(view, task.AppID)
+	if p == nil {
+		return &model.Task{}
 	}
 
-	return &model.Task{}
+	res := p.app.Document.Resource(task.Origin.Type, task.Origin.Name)
+	if res == nil {
+		return &model.Task{}
+	}
+
+	return new(p.plan(res))
 }

@@ -114,7 +114,7 @@ func describeDifference(key string, want, found any) string {
 	switch key {
 	case "error":
 		return cannotBeChecked + fmt.Sprint(found)
-	case resourcetype.Differs:
+	case resourcetype.Differs, resourcetype.Unhealthy:
 		// The agent describes the difference itself. Show up to 1,000 characters of that on one line.
 		return strings.Join(strings.Fields(fmt.Sprintf("%.1000v", found)), " ")
 	case "content":

@@ -102,6 +102,8 @@ func desiredState(r revision.View, drift *model.DriftRow) map[string]any {
 		return userState(res)
 	case *model.Service:
 		_, want := ServiceOn(installed, res).Apply()
+		delete(want, "health")
+		delete(want, "startTimeout")
 		return want
 	}
 

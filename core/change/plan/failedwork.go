@@ -62,7 +62,7 @@ func FailedWork(view revision.View, host *model.HostRow, changeIDs []string) Dra
 
 // FailedTask returns the task that has caused the failure of a change, which must have its tasks.
 func FailedTask(change *model.Change) *model.Task {
-	return &change.Tasks[slices.IndexFunc(change.Tasks, func(t model.Task) bool { return t.Status == model.TaskError })]
+	return &change.Tasks[model.FirstTask(change.Tasks, model.TaskError)]
 }
 
 // DecisionReason says why only a user may retry a failed change, which must have its tasks, or returns "".

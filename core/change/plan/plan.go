@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -468,7 +469,7 @@ func (p *planner) plan(r model.Resource) model.Task {
 func (p *planner) onHost(r model.Resource) (model.Resource, error) {
 	switch r := r.(type) {
 	case *model.Service:
-		return ServiceOn(p.ctx, r), nil
+		return p.withSharedHealth(ServiceOn(p.ctx, r)), nil
 	case *model.UserResource:
 		if r.Password == "" || r.Ensure == model.Absent || strings.ContainsAny(r.Password[:1], "$!*") {
 			return r, nil
@@ -551,6 +552,30 @@ func ServiceOn(ctx *model.ContextRow, s *model.Service) *model.Service {
 	}
 
 	return &on
+}
+
+// withSharedHealth completes a service with the health check that another application of the host has for it. The agent
+// watches only one state for each service, so the check would otherwise depend on which application was applied last.
+func (p *planner) withSharedHealth(s *model.Service) *model.Service {
+	if s.Health != "" || s.Runs() == nil {
+		return s
+	}
+
+	for _, other := range ContextsByPosition(p.r, p.host.ID) {
+		app, _ := state.Get[model.ApplicationRow](p.r, other.AppID) // ContextsByPosition has found it
+		hasCheck := slices.ContainsFunc(app.Document.Services, func(s model.Service) bool { return s.Health != "" })
+		if other.AppID == p.app.ID || !hasCheck {
+			continue
+		}
+
+		app, _ = ApplicationOn(p.r, other)
+		if shared := app.Document.Service(s.Name); shared != nil && shared.Health != "" {
+			s.Health = shared.Health
+			s.StartTimeout = cmp.Or(s.StartTimeout, shared.StartTimeout)
+		}
+	}
+
+	return s
 }
 
 // hasServiceState reports whether a resource is a service that a context declares as running or stopped.

@@ -28,7 +28,7 @@ func (w World) nextCheck(r state.Reader, s status) (next step) {
 			hasOpenChanges(r, row):
 			// The host has no check to start or soak to end, or still has work to do.
 		case row.Check == model.CheckDue || s.Outcome != "" || !r.Now().Before(row.SoakEnds) ||
-			isAgentLost(r, row) || brokenServiceReason(r, row) != "":
+			isAgentLost(r, row) || newDriftReason(r, row) != "":
 			next.rows = append(next.rows, row)
 		case next.at.IsZero() || row.SoakEnds.Before(next.at):
 			next.at = row.SoakEnds
@@ -74,7 +74,7 @@ func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostR
 			"it has no machine with an agent, so nothing was checked")
 	case row.Check == model.CheckSoaking && isAgentLost(tx, row):
 		return failCheck(tx, row, "its agent went offline during the soak")
-	case ro.Waves.Check == "" || brokenServiceReason(tx, row) != "":
+	case ro.Waves.Check == "" || newDriftReason(tx, row) != "":
 		// The empty string says that no command failed. endCheck itself fails a host with a broken service.
 		return endCheck(tx, ro, row, "")
 	}
@@ -131,7 +131,7 @@ func afterCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) e
 // host has new changes, the check is repeated after them.
 func endCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, failure string) error {
 	soaked := !row.SoakEnds.IsZero()
-	switch broken := brokenServiceReason(tx, row); {
+	switch broken := newDriftReason(tx, row); {
 	case hasOpenChanges(tx, row):
 		row.Check = model.CheckDue
 		return state.Put(tx, row)

@@ -31,7 +31,7 @@ func (s status) isRepaired(r state.Reader, row *model.RolloutHostRow) bool {
 	// A failure with a reason has another cause than a task, such as a health check. It is tested once for each repair.
 	isUntested := func(repair *model.Change) bool { return repair.Ended.After(row.Ended) }
 	return row.Reason == "" ||
-		(s.isReleased() && brokenServiceReason(r, row) == "" && slices.ContainsFunc(repairsOf(r, row), isUntested))
+		(s.isReleased() && newDriftReason(r, row) == "" && slices.ContainsFunc(repairsOf(r, row), isUntested))
 }
 
 // hasTarget reports whether a host has a machine whose view includes the rollout's revisions. A rebuilt host has lost

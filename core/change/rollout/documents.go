@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // allSkipped is the reason shown for a run that counts as failed although none of its hosts failed.
@@ -560,6 +561,10 @@ func (v Viewer) effects(row *model.RolloutHostRow) *model.HostEffects {
 
 // effectOf describes what a task has done. A release may have had to keep its resource, and its output then says why.
 func effectOf(task *model.Task) string {
+	if task.Type == model.TypeServices && task.Output == resourcetype.Restarted {
+		return "Restart " + task.Label()
+	}
+
 	if reason, stays := strings.CutPrefix(task.Output, "stays: "); stays && task.Verb == plan.VerbRelease {
 		return fmt.Sprintf("Keep %s (%.300s)", task.Label(), reason)
 	}
@@ -634,10 +639,23 @@ func (v Viewer) findStep(
 ) (*model.Change, model.Task) {
 	for _, c := range agents.ChangesOf(v.State, row) {
 		tasks := agents.VisibleTasks(lookup.WithTasks(v.State, c), v.See)
-		if i := slices.IndexFunc(tasks, func(t model.Task) bool { return t.Status == want }); i >= 0 {
-			doc.Step = fmt.Sprintf("%d of %d: %s", i+1, len(tasks), tasks[i].Title())
-			return c, tasks[i]
+		i := model.FirstTask(tasks, want)
+		if i < 0 {
+			continue
 		}
+
+		// The agent withholds results while it may still roll the change back.
+		suffix := ""
+		order, isSent := state.Get[model.Order](v.State, c.Order)
+		if isSent && want == model.TaskPending && v.See.Secrets(c.Secrets) {
+			i = min(max(i, order.Reached), len(tasks)-1)
+			if order.Reached >= len(tasks) {
+				suffix = ", and checks that it works"
+			}
+		}
+
+		doc.Step = fmt.Sprintf("%d of %d: %s%s", i+1, len(tasks), tasks[i].Title(), suffix)
+		return c, tasks[i]
 	}
 
 	return nil, model.Task{}

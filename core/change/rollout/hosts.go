@@ -120,13 +120,13 @@ func queueRetries(tx *state.Tx, row *model.RolloutHostRow) error {
 		}
 	}
 
-	if len(failed) > 0 || brokenServiceReason(tx, row) == "" {
+	if len(failed) > 0 || newDriftReason(tx, row) == "" {
 		return nil
 	}
 
 	row.Failing = model.FailingThis
 	host, _ := state.Get[model.HostRow](tx, row.HostID) // it has a machine
-	return restoreDrift(tx, host, func(d *model.DriftRow) bool { return d.Type == model.TypeServices })
+	return restoreDrift(tx, host, func(d *model.DriftRow) bool { return failsTurn(tx, row, d) })
 }
 
 // failedChangesOf returns the failed changes that keep a host from passing a rollout.

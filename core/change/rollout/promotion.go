@@ -3,6 +3,7 @@ package rollout
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/core/change/delivery"
@@ -78,7 +79,9 @@ func CheckNothingWaits(r state.Reader, env *model.EnvironmentRow) error {
 }
 
 // checkProven returns a Conflict error if a released revision is failing or unfinished on the hosts of an environment,
-// unless override has its number. A revision without waves is released before any host has tried it.
+// unless override has its number. A service that is down there counts against the newest revision.
+//
+// A revision without waves is released before any host has tried it.
 func checkProven(r state.Reader, env *model.EnvironmentRow, p revision.Promotion, override []int) error {
 	index := revision.NewIndex(r, env.OrgID)
 	passed := map[string]bool{} // hosts on which a later revision has succeeded, by ID
@@ -97,7 +100,31 @@ func checkProven(r state.Reader, env *model.EnvironmentRow, p revision.Promotion
 		}
 	}
 
+	if len(p.Promotes) == 0 {
+		return nil
+	}
+
+	newest := index.Number(p.Promotes[len(p.Promotes)-1].ID)
+	if outage := outageIn(r, env); outage != "" && !slices.Contains(override, newest) {
+		return model.Errorf(model.Conflict, "revision %d may not work, because %s. "+
+			"To promote it anyway, add --override %[1]d", newest, outage)
+	}
+
 	return nil
+}
+
+// outageIn names a service that is down or unhealthy on a managed host of an environment, or returns "".
+func outageIn(r state.Reader, env *model.EnvironmentRow) string {
+	for _, host := range lookup.All[model.HostRow](r, env.ID) {
+		for _, drift := range state.List[model.DriftRow](r, model.DriftOf(host.ID)) {
+			if drift.IsOutage() && !host.Observed && toleranceReason(r, host, drift) == "" {
+				name := env.Name + "/" + host.Name
+				return drift.Title() + " is down or unhealthy on " + name + ": see muster drift list " + model.ShellWord(name)
+			}
+		}
+	}
+
+	return ""
 }
 
 // problemIn says why a rollout does not prove that its revisions work in an environment, or returns "". passed has the
@@ -250,6 +277,12 @@ func (h History) describeTrack(env *model.EnvironmentRow) model.Track {
 	doc.Hotfixes = h.describeVisible(p.Hotfixes)
 	doc.Differences = len(p.Diff.Names())
 	doc.MayPromote = h.viewer.Grants.Throughout(env.ID).Has(model.PermEdit) && (len(p.Promotes) > 0 || doc.Differences > 0)
+	if source := revision.SourceEnvironment(r, id); source != nil && h.viewer.mayRead(source.ID, "") {
+		if err := checkProven(r, source, p, nil); err != nil {
+			doc.Blocked, _, _ = strings.Cut(err.Error(), ": see ")
+		}
+	}
+
 	return doc
 }
 

@@ -184,7 +184,7 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 
 	// A host that has completed all operations can still fail afterwards, if one of its services breaks. Its retry then
 	// has no operation left to run. It must not succeed while that service is still broken.
-	if broken := brokenServiceReason(tx, row); turn.Left == 0 && broken != "" {
+	if broken := newDriftReason(tx, row); turn.Left == 0 && broken != "" {
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, broken)
 	}
 

@@ -10,12 +10,10 @@ import (
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/instances"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
-
-// canaryWatch is how long a canary is watched after its change, because a service may start and then exit.
-const canaryWatch = 5 * time.Second
 
 // step is the next thing to do for a rollout. It is decided on a view, and then committed by apply. The zero value
 // means to wait until something changes.
@@ -137,8 +135,7 @@ func isUnsent(c *model.Change) bool { return !c.Done && c.Order == "" }
 
 // nextWave decides the next step of a rollout in waves, which are groups of hosts that change together. While hosts of
 // the current wave are working, it only fills free places in that wave. Once they are done, it checks their services,
-// stops the rollout if too many hosts have failed, watches a canary (a first wave of one host) for a moment, and
-// otherwise starts the next wave.
+// stops the rollout if too many hosts have failed, and otherwise starts the next wave.
 func (w World) nextWave(r state.Reader, s status) step {
 	ro := *s.RolloutRow
 	wave := s.where(func(row *model.RolloutHostRow) bool { return row.Wave == ro.Wave && ro.Wave > 0 })
@@ -154,10 +151,6 @@ func (w World) nextWave(r state.Reader, s status) step {
 	// The canary and the hosts of the last two waves are still watched after they have succeeded. They fail after all if
 	// one of their services has broken since.
 	broken := s.where(func(row *model.RolloutHostRow) bool { return s.watches(row) && s.lateFailureReason(r, row) != "" })
-	if until := endOfRepairWatch(broken); r.Now().Before(until) {
-		return step{at: until}
-	}
-
 	if len(broken) > 0 {
 		return step{rollout: &ro, rows: broken, each: s.failLate}
 	}
@@ -168,12 +161,6 @@ func (w World) nextWave(r state.Reader, s status) step {
 
 	if next := s.stopOrContinue(r, stopReason); next.rollout != nil {
 		return next
-	}
-
-	if len(wave) == 1 && wave[0].HostID == ro.Waves.Canary && !onlyRetries {
-		if until := wave[0].Ended.Add(canaryWatch); r.Now().Before(until) {
-			return step{at: until}
-		}
 	}
 
 	return w.startWave(r, s, onlyRetries)
@@ -272,6 +259,10 @@ func (s status) retriesNow(r state.Reader, row *model.RolloutHostRow) bool {
 // retriesBehindFailure returns the hosts whose retry can never begin, because a host that they follow has failed again.
 func (s status) retriesBehindFailure(r state.Reader) []*model.RolloutHostRow {
 	retries := s.where(s.retries)
+	if len(retries) == 0 {
+		return nil
+	}
+
 	order := s.sequence(r, retries)
 	return slices.DeleteFunc(retries, func(row *model.RolloutHostRow) bool { return !order.hasFailed(order.waitOf(row)) })
 }
@@ -299,25 +290,13 @@ func (s status) watches(row *model.RolloutHostRow) bool {
 	return row.State == model.RolloutSucceeded && row.Wave > s.Accepted && hasRevisions && recent
 }
 
-// endOfRepairWatch returns until when to wait before the hosts with a broken service fail, or the zero time. A host
-// whose turn was meant to repair the service reports the end of that drift only after the result of its change.
-func endOfRepairWatch(broken []*model.RolloutHostRow) (until time.Time) {
-	for _, row := range broken {
-		if end := row.Ended.Add(canaryWatch); row.Failing == model.FailingThis && len(row.Changes) > 0 && end.After(until) {
-			until = end
-		}
-	}
-
-	return until
-}
-
 // lateFailureReason returns why a host has not passed the rollout although its work has succeeded, or "".
 func (s status) lateFailureReason(r state.Reader, row *model.RolloutHostRow) string {
 	if row.Failing != model.FailingThis || s.undoesFailures(r, row) {
-		return brokenServiceReason(r, row)
+		return newDriftReason(r, row)
 	}
 
-	return cmp.Or(brokenServiceReason(r, row), plan.HostDecisionReason(r, row.HostID))
+	return cmp.Or(newDriftReason(r, row), plan.HostDecisionReason(r, row.HostID))
 }
 
 // undoesFailures reports whether a rollout reverts every edit that a host has failed in a replaced rollout. Such a
@@ -334,17 +313,35 @@ func (s status) undoesFailures(r state.Reader, row *model.RolloutHostRow) bool {
 	})
 }
 
-// brokenServiceReason returns what is wrong with a service that has drifted since a host's turn began, or "".
-func brokenServiceReason(r state.Reader, row *model.RolloutHostRow) string {
-	for _, c := range state.List[model.DriftRow](r, model.DriftOf(row.HostID)) {
-		// The service of a host that was already failing these revisions may have broken in an earlier turn.
-		isRecent := !c.Since.Before(row.Started) || row.Failing == model.FailingThis
-		if c.Type == model.TypeServices && c.Sync == model.SyncDrifted && isRecent {
-			return "after the change, " + c.Message
+// newDriftReason describes the first drift that fails a host's turn, or returns "".
+func newDriftReason(r state.Reader, row *model.RolloutHostRow) string {
+	for _, drift := range state.List[model.DriftRow](r, model.DriftOf(row.HostID)) {
+		if failsTurn(r, row, drift) {
+			return "after the change, " + drift.Message
 		}
 	}
 
 	return ""
+}
+
+// failsTurn reports whether drift has appeared since a host's turn began, and is either an outage or concerns a resource
+// that the turn has applied.
+func failsTurn(r state.Reader, row *model.RolloutHostRow, drift *model.DriftRow) bool {
+	// The service of a host that was already failing these revisions may have broken in an earlier turn.
+	isRecent := !drift.Since.Before(row.Started) || row.Failing == model.FailingThis
+	if !isRecent || drift.Sync != model.SyncDrifted {
+		return false
+	}
+
+	host, _ := state.Get[model.HostRow](r, row.HostID) // its drift is deleted with it
+	if host.Observed {
+		return false
+	}
+
+	isApplied := slices.ContainsFunc(agents.ChangesOf(r, row), func(change *model.Change) bool {
+		return lookup.WithTasks(r, change).HasApplied(drift)
+	})
+	return drift.IsOutage() || (isApplied && toleranceReason(r, host, drift) == "")
 }
 
 // stopReason returns why no further wave may begin, or "".

@@ -200,7 +200,7 @@ func TestWavesStopWhenTheServiceOfTheCanaryExits(t *testing.T) {
 	s.Expect(control(s, id, rollout.VerbResume), "failed", counts{Failed: 1, Succeeded: 2})
 }
 
-func TestCorrectionWaitsForTheCanaryToReportItsRepairedService(t *testing.T) {
+func TestCorrectionContinuesOnlyIfTheCanaryHasRepairedItsService(t *testing.T) {
 	t.Parallel()
 	s := coretest.NewSite(t, 3)
 	id := s.Begin(waves{Canary: "h01"}, s.SetPort("81"))
@@ -214,11 +214,11 @@ func TestCorrectionWaitsForTheCanaryToReportItsRepairedService(t *testing.T) {
 
 	s.Expect(id, "stopped", counts{Failed: 1, Pending: 2})
 
-	// The result of the change arrives before the end of the drift.
-	correction := s.Begin(waves{}, s.SetPort("82"))
+	s.Expect(s.Begin(waves{}, s.SetPort("82")), "stopped", counts{Failed: 1, Pending: 2})
+
+	// An agent reports the end of the drift before the result of its change.
+	correction := s.Begin(waves{}, s.SetPort("83"))
 	s.Lead()
-	s.Work()
-	s.Must(coretest.Err(s.Runner().Step(t.Context(), state.NewWatchSet())))
 	s.Do(func(tx *state.Tx) error {
 		return agents.Dismiss(tx, state.List[model.DriftRow](tx, model.DriftOf(s.IDs["h01"]))[0])
 	})

@@ -81,7 +81,7 @@ func DescribeChange(r state.Reader, c *model.Change) model.HistoryRecord {
 	}
 
 	tasks := VisibleTasks(c, func(_ model.Owner, secret bool) bool { return !secret })
-	if i := slices.IndexFunc(tasks, func(t model.Task) bool { return t.Status == model.TaskError }); i >= 0 {
+	if i := model.FirstTask(tasks, model.TaskError); i >= 0 {
 		rec.Step = fmt.Sprintf("%d of %d: %s", i+1, len(tasks), tasks[i].Title())
 		rec.Error = tasks[i].Error
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Placeholders for text that the caller may not see.
@@ -94,39 +95,49 @@ func maskOutcomes(r *state.Tx, hostID string, outs []StepOutcome) []StepOutcome 
 	return outs
 }
 
-// checkError is the observed state of a resource that cannot be checked.
-type checkError struct {
-	Error string `json:"error"`
-}
-
-// maskCheckError masks the host's secrets in an observed state that says why a resource cannot be checked.
-func maskCheckError(r *state.Tx, hostID string, observed json.RawMessage) json.RawMessage {
-	var found checkError
-	if json.Unmarshal(observed, &found) != nil || found.Error == "" {
-		return observed
+// replaceOutput returns an observed state in which the output of a program is replaced. That is the reason why a resource
+// cannot be checked, or the output of its health check. A state has at most one of them.
+func replaceOutput(observed json.RawMessage, replace func(key, text string) string) json.RawMessage {
+	fields, _ := resourcetype.ParseObject(observed) // anything else has no output
+	for _, key := range []string{"error", resourcetype.Unhealthy} {
+		if text, _ := fields[key].(string); text != "" {
+			fields[key] = replace(key, text)
+			return model.ToJSON(fields)
+		}
 	}
 
-	found.Error = plan.MaskTexts(r.Untracked(), hostID, found.Error)[0]
-	return model.ToJSON(found)
+	return observed
 }
+
+// maskOutput masks the host's secrets in the output that an observed state quotes.
+func maskOutput(tx *state.Tx, hostID string, observed json.RawMessage) json.RawMessage {
+	return replaceOutput(observed, func(_, text string) string {
+		return plan.MaskTexts(tx.Untracked(), hostID, Truncate(text, plan.MaxMasked))[0]
+	})
+}
+
+// hiddenHealth replaces the output of a health check.
+const hiddenHealth = "unhealthy; " + HiddenOutput
 
 // hideOutput moves the errors of a check and of a correction to row.Output if the host has secrets, and leaves a
 // placeholder. Those errors are program output, and the rest of the row reaches users who may not see the secrets,
 // through logs, events and notifications. Checking a file or directory runs no program, so that error stays.
 func hideOutput(tx *state.Tx, row *model.DriftRow) {
-	var found checkError
-	failed := row.Type != model.TypeFiles && row.Type != model.TypeDirectories &&
-		json.Unmarshal(row.Observed, &found) == nil && found.Error != ""
-	if (!failed && row.Correction.Error == "") || len(resolve.HostSecrets(tx.Untracked(), row.HostID)) == 0 {
-		return
-	}
+	hasSecrets := func() bool { return len(resolve.HostSecrets(tx.Untracked(), row.HostID)) > 0 }
+	row.Observed = replaceOutput(row.Observed, func(key, text string) string {
+		if row.Type == model.TypeFiles || row.Type == model.TypeDirectories || !hasSecrets() {
+			return text
+		}
 
-	if failed {
-		row.Output.Check = model.PlainText(found.Error)
-		row.Observed = model.ToJSON(checkError{HiddenOutput})
-	}
+		row.Output.Check = model.PlainText(text)
+		if key == resourcetype.Unhealthy {
+			return hiddenHealth
+		}
 
-	if row.Correction.Error != "" {
+		return HiddenOutput
+	})
+
+	if row.Correction.Error != "" && hasSecrets() {
 		row.Output.Correction = row.Correction.Error
 		row.Correction.Error = HiddenOutput
 	}
@@ -136,8 +147,10 @@ func hideOutput(tx *state.Tx, row *model.DriftRow) {
 func WithOutput(c *model.DriftRow) *model.DriftRow {
 	out := *c
 	if text := c.Output.Check; text != "" {
-		out.Observed = model.ToJSON(checkError{text})
-		out.Message = strings.Replace(out.Message, HiddenOutput, text, 1)
+		out.Observed = replaceOutput(c.Observed, func(_, placeholder string) string {
+			out.Message = strings.Replace(out.Message, placeholder, text, 1)
+			return text
+		})
 	}
 
 	if text := c.Output.Correction; text != "" {

@@ -67,6 +67,17 @@ func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) err
 	return finishOrder(tx, o, c.Done)
 }
 
+// RecordProgress records how many steps of a running order have ended, even if their results are not final.
+func RecordProgress(tx *state.Tx, agentID, orderID string, reached int) error {
+	o, ok := state.Edit[model.Order](tx, orderID)
+	if !ok || o.AgentID != agentID || reached <= o.Reached {
+		return nil
+	}
+
+	o.Reached = reached
+	return state.Put(tx, o)
+}
+
 // recordSteps copies step results into the tasks of c, with secrets masked, and reports whether any result was new. It
 // also deletes the drift records of resources that the agent has stopped watching. The caller stores c.
 func recordSteps(tx *state.Tx, c *model.Change, outs []StepOutcome) (updated bool) {
@@ -295,7 +306,7 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits DriftLimits
 	}
 
 	o.Expected = shortenState(o.Expected)
-	o.Observed = maskCheckError(tx, a.HostID, shortenState(o.Observed))
+	o.Observed = shortenState(maskOutput(tx, a.HostID, o.Observed))
 
 	// The agent masks only the resource's own secrets, but free text may contain others.
 	if model.HasFreeText(o.Origin.Type) {

@@ -223,7 +223,7 @@ func (p *Proposal) checkObserved() error {
 	case p.observed["error"] != nil || len(p.observed) == 0:
 		return errors.New("the agent has not reported its values: see muster drift list")
 	// The agent reports only that the resource differs, without the values.
-	case p.observed[resourcetype.Differs] != nil:
+	case p.observed[resourcetype.Differs] != nil, p.observed[resourcetype.Unhealthy] != nil:
 		return errors.New(
 			"the machine reports no values that a description could state: edit the application, reapply or waive")
 	case plan.IneffectiveReason(p.Drift) != "":

@@ -33,6 +33,8 @@ const KINDS = [
     fields: {
       name,
       enabled: { pretty: "State", enum: [true, false, null], enumNames: ["Running", "Stopped", "Left as it is"] },
+      health: textField("Health check", { code: true, description: "A shell command that succeeds if it works." }),
+      startTimeout: { type: "integer", pretty: "Start timeout in seconds", advanced: true },
     },
   },
   { list: "directories", noun: "directory", fields: placed },

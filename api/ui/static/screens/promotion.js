@@ -105,6 +105,7 @@ function Track({ org, track }) {
         />
         ${moreWaiting && html`<p class="muted">And ${count(moreWaiting, "more revision")}.</p>`}
         ${isCurrent && html`<p class="muted">Has everything that ${promoteFrom} has released.</p>`}
+        ${track.blocked && html`<p class="differs">Blocked: ${track.blocked}.</p>`}
         ${track.mayPromote && html`<div>${promote}</div>`}
       </div>
     <//>

@@ -313,7 +313,11 @@ func (r *report) noteRelease() {
 		}
 	}
 
-	names := slices.Concat(slices.Sorted(maps.Keys(byEnvironment)), r.s.awaiting)
+	names := slices.Sorted(maps.Keys(byEnvironment))
+	if r.progress.Failed == 0 {
+		names = append(names, r.s.awaiting...)
+	}
+
 	width := 0
 	for _, name := range names {
 		width = max(width, len(name))

@@ -265,7 +265,10 @@ func promotionEntry(track model.Track) statusEntry {
 		entry.details += fmt.Sprintf(" (and %d more)", earlier)
 	}
 
-	if !track.MayPromote {
+	if track.Blocked != "" {
+		entry.details = "blocked: " + track.Blocked
+		entry.next = "host list -l " + model.ShellWord("env:"+track.PromoteFrom)
+	} else if !track.MayPromote {
 		entry.next += " --diff"
 	}
 
