@@ -18,6 +18,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-hq/muster/agent/cause"
@@ -126,6 +127,8 @@ type Agent struct {
 
 	journalErr chan error // a broken journal, which ends Run
 	acceptMu   sync.Mutex // makes the fence check and the journal write of an order atomic
+
+	isEmptied atomic.Bool // the last order gave up the last watched resource
 
 	causes *cause.Finder // may be nil
 	// lastActive is when the previous agent process last wrote the journal.

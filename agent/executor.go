@@ -499,6 +499,9 @@ func (ex *execution) storeResult(ctx context.Context) error {
 		return err
 	}
 
+	a.isEmptied.Store(ex.hasEmptiedHost())
+	a.deleteHistory()
+
 	err := a.retryWrite(ctx, func() error {
 		_, err := a.journal.Finish(ex.result())
 		return err

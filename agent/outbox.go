@@ -56,6 +56,8 @@ func (o *outbox) confirm(sequences []uint64) error {
 		return fmt.Errorf("journal a receipt: %w", err)
 	}
 
+	o.agent.deleteHistory()
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 

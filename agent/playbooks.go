@@ -54,6 +54,11 @@ func (a *Agent) treeContents(kind, content string) []string {
 // neededContents returns the digests of all downloads to keep. They include the trees of playbooks, so that a
 // correction can restore a tree without a connection.
 func (a *Agent) neededContents() map[string]bool {
+	// Even the cached catalogs go, because they contain secrets.
+	if a.isEmptied.Load() {
+		return nil
+	}
+
 	needed := a.store.references()
 	for _, id := range a.store.list(resourcetype.Playbooks) {
 		playbook, _ := a.store.get(resourcetype.Playbooks, id)

@@ -30,6 +30,9 @@ type expectation struct {
 // maxCachedCatalogs is how many catalogs are kept after their orders, as the same ones are often applied again.
 const maxCachedCatalogs = 64
 
+// damagedSuffix is appended to the name of a store's file that cannot be read.
+const damagedSuffix = ".damaged"
+
 // store holds the expectations in memory and in one file, which save replaces.
 type store struct {
 	path string
@@ -77,7 +80,7 @@ func openStore(path string, log *slog.Logger) (*store, error) {
 	if err != nil {
 		log.Error("the file of the watched resources is damaged; it was renamed, and nothing is watched until the host is "+
 			"applied again", "file", path, "error", err)
-		if err := os.Rename(path, path+".damaged"); err != nil {
+		if err := os.Rename(path, path+damagedSuffix); err != nil {
 			return nil, fmt.Errorf("rename a damaged file: %w", err)
 		}
 

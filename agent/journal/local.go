@@ -16,6 +16,14 @@ func (j *Journal) Compact() error {
 	return j.compact()
 }
 
+// ForgetConfirmed is like Compact, but drops all finished and confirmed orders, whose output may contain secrets.
+func (j *Journal) ForgetConfirmed() error {
+	j.mu.Lock()
+	j.contents.forgetOld(0)
+	j.mu.Unlock()
+	return j.Compact()
+}
+
 // ListRestartsDue returns the keys for which RestartDue of the journal in dir is true, or none if there is no journal.
 // It only reads.
 func ListRestartsDue(dir string) (map[string]bool, error) {
