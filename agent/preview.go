@@ -62,6 +62,9 @@ func (a *Agent) predictApply(
 		p = wire.Prediction{Effect: effectUnknown, Detail: "it depends on " + inputs[0] + ", which an earlier step writes"}
 	default:
 		p = describeDiff(s, d)
+		if d.Loss != "" {
+			p.Detail = strings.TrimPrefix(p.Detail+"; "+d.Loss, "; ")
+		}
 	}
 
 	isFile := s.Type == filesType && p.Effect != effectCreated && p.Effect != string(resource.Removed)

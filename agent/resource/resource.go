@@ -47,6 +47,8 @@ type Diff struct {
 	// Subject is the resource of another type that differs, if this resource only stands for it. The agent searches the
 	// logs for the cause of that resource's change.
 	Subject Ref `json:"-"`
+	// Loss tells the reader of a plan which data Apply would delete or hide, if the resource's name doesn't.
+	Loss string `json:"-"`
 	// Summary is what a Runner's Apply reports as the output of its step.
 	Summary string `json:"-"`
 }

@@ -60,7 +60,9 @@ func TestContainerKeepsTheVolumeOfItsImageUntilAPurge(t *testing.T) {
 	r.expect(askRedis("get order"), "paid")
 
 	// Another mount hides the data, but doesn't delete it.
-	r.muster(r.declareDatabase("1", `volumes: ["other:/data/db"]`)...)
+	apply := r.declareDatabase("1", `volumes: ["other:/data/db"]`)
+	r.contains(r.muster("plan", "site"), "no longer see the data in volume logs, muster-db-data-db-")
+	r.muster(apply...)
 	r.expect(askRedis("get order"), "")
 	r.muster(r.declareDatabase("1", "")...)
 	r.expect(askRedis("get order"), "paid")

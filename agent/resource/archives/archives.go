@@ -77,6 +77,15 @@ func (c *Type) compare(ctx context.Context, id string, a resourcetype.Archive) (
 	}
 
 	c.watch(id, have)
+	edits, err := c.listEdits(ctx, have)
+	if err != nil {
+		return d, err
+	}
+
+	if have.Complete && len(edits) > 0 {
+		d.Loss = "discards local changes: " + strings.Join(edits, ", ")
+	}
+
 	switch absent := a.Ensure == resource.Absent; {
 	// A manifest without an ID means that nothing was ever unpacked.
 	case absent && have.ID == "":
@@ -120,12 +129,11 @@ func (c *Type) compare(ctx context.Context, id string, a resourcetype.Archive) (
 		d.Add("group", a.Group, have.Stated.Group)
 	}
 
-	edits, err := c.listEdits(ctx, have)
 	if len(edits) > 0 {
 		d.Add("edits", []string{}, edits)
 	}
 
-	return d, err
+	return d, nil
 }
 
 // listEdits returns the first members that differ, such as "bin/run (missing)".
@@ -319,6 +327,7 @@ func (c *Type) Restore(ctx context.Context, id string, r resource.Release) (reso
 		return unchanged, err
 	}
 
+	plan.Detail = strings.TrimSuffix(plan.Detail+"; "+diff.Loss, "; ")
 	plan.Do = func(ctx context.Context) error { return c.apply(ctx, id, old.Archive) }
 	have, err := c.storeOf(id).load()
 	if err == nil && plan.Effect == resource.Removed {

@@ -63,6 +63,7 @@ func TestVersionsReplaceAndRemoveOnlyTheirOwn(t *testing.T) {
 	uninstall := d.Install(want("$D/1"))
 	d.Sh("mv 1 moved; cd opt/app; echo eno > bin/run; rm sbin; chmod 700 old; touch data")
 	d.Observes(want("$D/1"), `{"edits":["bin/run (content)","old (mode)","sbin (missing)"]}`)
+	d.Loses(`{"path":"$D/opt/app","ensure":"absent"}`, "bin/run (content)")
 	d.Apply(want("$D/1"))
 	d.Apply(want("$D/2"))
 	d.Expect("cd opt/app; cat bin/run old; readlink bin", "two mine sbin")

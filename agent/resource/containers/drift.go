@@ -57,6 +57,7 @@ func (ct *container) compare(ctx context.Context, want *resourcetype.Container) 
 	}
 
 	if diff := compareAttributes(configurationOf(want), ct.Current.Attributes); !diff.Empty() {
+		diff.Loss = ct.describeDetachedVolumes(want)
 		return finding{Diff: diff}, nil
 	}
 

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // mount is something that a container's attributes mount in it.
@@ -113,4 +115,18 @@ func (m mount) holdsWritableData() bool {
 	// When in doubt, assume that there is data.
 	info, err := os.Stat(m.source)
 	return !path.IsAbs(m.source) || err != nil || info.IsDir()
+}
+
+// describeDetachedVolumes names the current volumes that want no longer mounts, or returns "". A plan pulls no image,
+// so it assumes that a new image declares the same volumes.
+func (ct *container) describeDetachedVolumes(want *resourcetype.Container) string {
+	kept := newVersion(ct.name, want, ct.Current.Image).volumeNames(ct.name)
+	detached := slices.DeleteFunc(ct.Current.volumeNames(ct.name), func(name string) bool {
+		return slices.Contains(kept, name)
+	})
+	if len(detached) == 0 {
+		return ""
+	}
+
+	return "it will no longer see the data in volume " + strings.Join(detached, ", ")
 }

@@ -143,24 +143,41 @@ func (co *checkout) hasRepository() bool {
 // repository.
 func (c *Type) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	ch, err := c.compare(ctx, id, want)
+	if err != nil || !ch.want.Force {
+		return ch.diff, err
+	}
+
+	work, err := ch.workAtRisk(ctx)
+	if work != "" {
+		ch.diff.Loss = "discards local changes: " + work
+	}
+
 	return ch.diff, err
 }
 
+// workAtRisk describes the local work that the change would discard, or returns "".
+func (ch *change) workAtRisk(ctx context.Context) (string, error) {
+	switch {
+	case ch.want.Ensure == resource.Absent:
+		return ch.unsavedWork(ctx)
+	case ch.hasMarker(writing) && !ch.ahead: // recover keeps the edits
+		return "", nil
+	}
+
+	return strings.Join(ch.localWork(), ", "), nil
+}
+
 // refusal returns why the change must not be made, or nil.
-func (ch *change) refusal(ctx context.Context) (err error) {
-	var work string
+func (ch *change) refusal(ctx context.Context) error {
 	switch {
 	case ch.differs("owner") && ch.owner.UID != 0:
 		return fmt.Errorf("it belongs to %s, whose git configuration must not run as another user: "+
 			"review it and use chown -R, or move it away", ch.owner.Name)
 	case ch.want.Force:
-	case ch.want.Ensure == resource.Absent:
-		work, err = ch.unsavedWork(ctx)
-	case ch.hasMarker(writing) && !ch.ahead: // recover keeps the edits
-	default:
-		work = strings.Join(ch.localWork(), ", ")
+		return nil
 	}
 
+	work, err := ch.workAtRisk(ctx)
 	if work != "" {
 		return fmt.Errorf(`it has local changes: %q; push or undo them, or set "force": true to discard them`, work)
 	}

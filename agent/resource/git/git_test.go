@@ -91,6 +91,7 @@ func TestLocalWorkIsKeptUnlessForced(t *testing.T) {
 	d.Sh("echo edit > app/file")
 	d.Observes(at("main"), `{"edits":["file"]}`)
 	d.Refuses(at("v1"), "local changes")
+	d.Loses(at("", `"ensure":"absent"`, force), "local changes: file")
 	uninstall(resource.Stays)
 	d.Sh("git -C app commit -qam mine; git -C app tag hotfix")
 	d.Observes(at("main"), `{"edits":["(local commits)"]}`)

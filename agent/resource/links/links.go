@@ -122,6 +122,10 @@ func (c *Type) compare(ctx context.Context, id string, want json.RawMessage) (ch
 	}
 
 	ch.displaces = !present && ch.found.hasData()
+	if ch.displaces {
+		ch.diff.Loss = "replaces the file or directory at its path"
+	}
+
 	if ch.owner, err = posix.Resolve(ctx, c.sys, ch.Owner, ch.Group, ""); err != nil {
 		return ch, err
 	}

@@ -46,6 +46,7 @@ func TestDataIsReplacedOnlyByForceAndComesBack(t *testing.T) {
 		const forced = `{"path":"$D/link","target":"a","force":true}`
 		uninstall := d.Install(forced)
 		d.Sh("rm link; echo drift > link")
+		d.Loses(forced, "replaces the file")
 		d.Apply(forced)
 		uninstall(resource.Restored)
 		d.Expect("ls -A; cat "+file, "link data")

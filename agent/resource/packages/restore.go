@@ -113,7 +113,7 @@ func (c *Type) Restore(ctx context.Context, id string, r resource.Release) (reso
 	}
 
 	if r.Purge {
-		plan.Detail = "with its configuration"
+		plan.Detail = "with its configuration, and any data that the package deletes when it is purged"
 		w.Ensure = Purged
 	}
 

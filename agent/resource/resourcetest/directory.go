@@ -106,6 +106,16 @@ func (d *Directory) Observes(want, observed string) {
 	}
 }
 
+// Loses checks that a plan for the attributes would mention a loss.
+func (d *Directory) Loses(want, text string) {
+	d.T.Helper()
+	diff, err := d.Type.Check(d.T.Context(), d.ID, json.RawMessage(d.Expand(want)))
+	d.Must(err)
+	if !strings.Contains(diff.Loss, text) {
+		d.T.Errorf("Check(%s) has the loss %q, want %q", want, diff.Loss, text)
+	}
+}
+
 // Install records the resource and applies attributes. The function that it returns releases the resource, and checks
 // the effect.
 func (d *Directory) Install(want string) (uninstall func(resource.Effect)) {
