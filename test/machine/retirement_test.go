@@ -17,7 +17,7 @@ applications:
       - {name: script, path: /usr/local/bin/show, mode: "0755", content: "#!/bin/sh\necho ${password}\n"}
     lines: [{name: login, path: /etc/shop.logins, line: "shop ${password}"}]
     commands: [{name: show, run: "echo $PASSWORD", environment: {PASSWORD: "${password}"}}]
-    handlers: [{on: [_install, _uninstall], do: [execute script]}]
+    handlers: [{on: [_install, _uninstall], do: [{action: execute, resource: "file://script"}]}]
 roles: {web: {hosts: "*", applications: [%s]}}
 `
 
