@@ -148,6 +148,15 @@ func testDenials(r *selinuxRig) {
 		"attributes": {"port": 8183, "type": "htp_port_t"}}]}`)
 	r.contains(r.musterFails("app", "install", "typo", host), "htp_port_t is invalid")
 	r.muster("app", "uninstall", "typo", host)
+
+	r.sh("semanage fcontext --add --type httpd_sys_content_t '/srv/kept(/.*)?'")
+	rules := r.sh(listRules)
+	r.create(`{"name": "mistyped", "resources": [{"collection": "selinux", "name": "path",
+		"attributes": {"path": "/srv/kept", "type": "htp_content_t"}}]}`)
+	r.contains(r.musterFails("app", "install", "mistyped", host), "htp_content_t is invalid")
+	r.expect(listRules, rules)
+	r.muster("app", "uninstall", "mistyped", host)
+	r.sh("semanage fcontext --delete '/srv/kept(/.*)?'")
 }
 
 func testLibraryWithSELinux(r *selinuxRig) {

@@ -131,7 +131,22 @@ func (c *Type) update(ctx context.Context, ch *change) error {
 		return err // git was killed
 	}
 
+	// Git can download submodules only after it has checked out the commit that names them.
+	if err != nil && ch.want.Submodules && ch.Commit != "" && !ch.hasMarker(writing) {
+		err = errors.Join(err, c.switchBack(ctx, ch.checkout))
+	}
+
 	return errors.Join(err, ch.unmark(fetching))
+}
+
+// switchBack returns a checkout to the commit that it had before a failed update, if the update has moved it.
+func (c *Type) switchBack(ctx context.Context, before *checkout) error {
+	co, err := c.inspect(ctx, before.dir)
+	if err != nil || co.Commit == before.Commit {
+		return err
+	}
+
+	return co.switchTo(ctx, before.position, false, len(before.submodules) > 0)
 }
 
 // changeOwner transfers a checkout from root to the owner of next, and runs git as that user from then on. chown

@@ -130,6 +130,18 @@ func TestSubmodules(t *testing.T) {
 	d.Sh("test ! -e app")
 }
 
+func TestUnreachableSubmoduleKeepsThePreviousRevision(t *testing.T) {
+	d := start(t)
+	d.Sh(`cp -r origin lib; cp -r origin more; cd origin; git submodule -q add ../lib; git commit -qm lib; git tag v2
+		git submodule -q add ../more; echo 3 > file; git commit -qam more; mv ../more ../away`)
+	const with = `"submodules":true`
+	d.Apply(at("v2", with))
+	d.Refuses(at("main", with), "git submodule")
+	d.Observes(at("v2", with), "null")
+	d.Expect("cat app/file app/lib/file; mv away more", "2 2")
+	d.Apply(at("main", with))
+}
+
 func TestFileAsItWasCheckedOutIsNoEdit(t *testing.T) {
 	d := start(t)
 	d.Sh(`cd origin; printf 'a\r\n' > a.bat; printf 'a\r\nb\n' > b.cmd; git add .; git commit -qm crlf

@@ -199,6 +199,13 @@ func (t tree) change(ctx context.Context, found, wanted setting) error {
 		return err
 	}
 
+	// Change the type in place first, so that a type that the policy rejects doesn't cost the existing rule.
+	if found.Stored != "" && wanted.Stored != "" && found != wanted {
+		if err := t.setType(ctx, "fcontext", wanted.Stored, t.pattern()); err != nil {
+			return err
+		}
+	}
+
 	// The rule that was added last takes precedence, so an overridden rule is deleted and added again.
 	isCurrent := found == wanted && other == ""
 	if !isCurrent && found.Stored != "" {
