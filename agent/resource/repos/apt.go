@@ -6,7 +6,10 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"os"
 	"path"
+	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -43,12 +46,12 @@ func (aptSources) check(_ string, s aptsource.Source) error {
 	})
 }
 
-func (p aptSources) add(ctx context.Context, id string, source aptsource.Source, create bool) error {
+func (p aptSources) add(ctx context.Context, id string, source aptsource.Source) error {
 	if err := p.sys.MkdirAll(directory); err != nil {
 		return fmt.Errorf("make the directory of apt's sources: %w", err)
 	}
 
-	if err := p.trySource(ctx, id, source, create); err != nil {
+	if err := p.trySource(ctx, id, source); err != nil {
 		return err
 	}
 
@@ -87,9 +90,9 @@ func (p aptSources) find(id string) (f sourceFile, exists bool, err error) {
 }
 
 // trySource tests a source before apt can see it, because a bad source breaks apt for all packages. It writes the
-// source to a hidden file and fetches only its index. For a new repository (create) it first checks that the source
-// does not conflict with the machine's other sources.
-func (p aptSources) trySource(ctx context.Context, id string, source aptsource.Source, create bool) (err error) {
+// source to a hidden file and fetches only its index. It first checks that the source does not conflict with the
+// machine's other sources.
+func (p aptSources) trySource(ctx context.Context, id string, source aptsource.Source) (err error) {
 	hiddenFile := path.Join(directory, "."+path.Base(file(id))) // apt ignores hidden files
 	if err := p.sys.WriteFile(hiddenFile, render(source), readable); err != nil {
 		return err
@@ -98,15 +101,8 @@ func (p aptSources) trySource(ctx context.Context, id string, source aptsource.S
 	defer func() { err = errors.Join(err, removeFile(p.sys, hiddenFile)) }()
 
 	aptOptions := []string{"-o", "Dir::Etc::sourcelist=" + hiddenFile}
-	if create { // with the other sources: apt fails if two disagree about a repository
-		r, err := apt.Run(ctx, p.sys, append(append([]string{"apt-get"}, aptOptions...), "indextargets")...)
-		if err != nil {
-			return err
-		}
-
-		if r.ExitCode != 0 {
-			return fmt.Errorf("apt cannot use it together with the machine's other sources: %s", apt.ErrorText(r))
-		}
+	if err := p.checkWithOthers(ctx, id, hiddenFile); err != nil {
+		return err
 	}
 
 	// Read no other sources, keep their indexes, treat every fetch problem as an error, and write no caches.
@@ -123,6 +119,31 @@ func (p aptSources) trySource(ctx context.Context, id string, source aptsource.S
 	}
 
 	return fmt.Errorf("it is not added, because apt cannot use it: %w", resource.DownloadError(err))
+}
+
+// checkWithOthers returns an error if apt rejects the candidate file in place of a repository's current one, as it does
+// if two sources disagree about a key.
+func (p aptSources) checkWithOthers(ctx context.Context, id, candidate string) error {
+	others, err := os.MkdirTemp("", "muster-sources-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(others)
+
+	names, _ := filepath.Glob(directory + "/*") // the pattern is valid
+	for _, name := range slices.DeleteFunc(names, func(name string) bool { return name == file(id) }) {
+		if err := os.Symlink(name, path.Join(others, path.Base(name))); err != nil {
+			return err
+		}
+	}
+
+	r, err := apt.Run(ctx, p.sys, "apt-get", "-o", "Dir::Etc::sourcelist="+candidate,
+		"-o", "Dir::Etc::sourceparts="+others, "indextargets")
+	if err == nil && r.ExitCode != 0 {
+		return fmt.Errorf("apt cannot use it together with the machine's other sources: %s", apt.ErrorText(r))
+	}
+
+	return err
 }
 
 func (p aptSources) record(ctx context.Context, id string, copies resource.Copies) (resource.Original, error) {

@@ -209,7 +209,7 @@ func (e entries) others(id string) (map[string]string, error) {
 // package manager's configuration) in a temporary directory, and only then writes it. If anything fails, it deletes the
 // keys that it has just imported, unless the entry may have been written. A name that another file already uses is an
 // error.
-func (e entries) add(ctx context.Context, id string, s aptsource.Source, _ bool) (err error) {
+func (e entries) add(ctx context.Context, id string, s aptsource.Source) (err error) {
 	if err := pkgmgr.Wait(ctx, e.sys, e.manager, e.lockWait); err != nil {
 		return err
 	}
@@ -341,7 +341,7 @@ func (e entries) restore(_ context.Context, id string, r resource.Release) (reso
 	case len(notes(old, noteImported)) > 0:
 		// Comments in the recorded entry say that the agent imported signing keys for it. They may have been deleted since,
 		// so add the repository from scratch, which imports them again.
-		plan.Do = func(ctx context.Context) error { return e.add(ctx, id, parseEntry(old), false) }
+		plan.Do = func(ctx context.Context) error { return e.add(ctx, id, parseEntry(old)) }
 	}
 
 	return plan, nil

@@ -71,6 +71,7 @@ func TestApt(t *testing.T) {
 	t.Run("refused", func(t *testing.T) { refused(t, c) })
 	t.Run("the machine's own files", func(t *testing.T) { ownSources(t, c) })
 	t.Run("its packages can be installed", func(t *testing.T) { installs(t, m, c) })
+	t.Run("a conflicting edit", func(t *testing.T) { conflictingEdit(t, c) })
 	t.Run("cut off", cutOff)
 	t.Run("watch", func(t *testing.T) { watches(t, c) })
 }
@@ -159,6 +160,27 @@ func refused(t *testing.T, c *repos.Type) {
 	if after := snapshot(t); after != before {
 		t.Errorf("something changed:\n%s\nbefore:\n%s", after, before)
 	}
+}
+
+// conflictingEdit edits a repository so that it works alone, but disagrees with another source.
+func conflictingEdit(t *testing.T, c *repos.Type) {
+	apply(t, c, "first", want(signed))
+	defer apply(t, c, "first", `{"ensure":"absent"}`)
+	apply(t, c, "second", want(trusted))
+	defer apply(t, c, "second", `{"ensure":"absent"}`)
+
+	conflicting := want("[trusted=yes signed-by=/srv/right.asc] file:/srv/signed ./")
+	_, err := c.Apply(t.Context(), "second", json.RawMessage(conflicting))
+	if err == nil || !strings.Contains(err.Error(), "Conflicting values") {
+		t.Errorf("Apply = %v, want a conflict", err)
+	}
+
+	if d := apply(t, c, "second", want(trusted)); !d.Empty() {
+		t.Errorf("the refused edit has changed the repository: %v", d)
+	}
+
+	// A repository doesn't conflict with its own previous version.
+	apply(t, c, "first", conflicting)
 }
 
 func ownSources(t *testing.T, c *repos.Type) {

@@ -24,7 +24,7 @@ type provider interface {
 	// find reads a repository. It starts no program.
 	find(id string) (f sourceFile, exists bool, err error)
 	// add creates or changes a repository, if its index can be fetched and verified.
-	add(ctx context.Context, id string, s aptsource.Source, create bool) error
+	add(ctx context.Context, id string, s aptsource.Source) error
 	remove(ctx context.Context, id string) error
 	record(ctx context.Context, id string, copies resource.Copies) (resource.Original, error)
 	restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error)

@@ -180,7 +180,7 @@ func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resou
 	}
 
 	if !d.Empty() {
-		if err := c.change(ctx, id, r, d); err != nil {
+		if err := c.change(ctx, id, r); err != nil {
 			return resource.Diff{}, fmt.Errorf("repository %s: %w", id, err)
 		}
 	}
@@ -188,7 +188,7 @@ func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resou
 	return d, nil
 }
 
-func (c *Type) change(ctx context.Context, id string, r request, d resource.Diff) error {
+func (c *Type) change(ctx context.Context, id string, r request) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -207,8 +207,7 @@ func (c *Type) change(ctx context.Context, id string, r request, d resource.Diff
 		}
 	}
 
-	_, create := d.Expected["present"]
-	return r.add(ctx, id, r.source, create)
+	return r.add(ctx, id, r.source)
 }
 
 // readable is the mode of the managers' files, which every user may read.
