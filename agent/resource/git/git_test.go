@@ -91,6 +91,7 @@ func TestLocalWorkIsKeptUnlessForced(t *testing.T) {
 	d.Sh("echo edit > app/file")
 	d.Observes(at("main"), `{"edits":["file"]}`)
 	d.Refuses(at("v1"), "local changes")
+	d.Loses(at("", `"ensure":"absent"`, force), "local changes: file")
 	uninstall(resource.Stays)
 	d.Sh("git -C app commit -qam mine; git -C app tag hotfix")
 	d.Observes(at("main"), `{"edits":["(local commits)"]}`)
@@ -127,6 +128,18 @@ func TestSubmodules(t *testing.T) {
 	d.Apply(at("main", `"submodules":true`, force))
 	uninstall(resource.Removed)
 	d.Sh("test ! -e app")
+}
+
+func TestUnreachableSubmoduleKeepsThePreviousRevision(t *testing.T) {
+	d := start(t)
+	d.Sh(`cp -r origin lib; cp -r origin more; cd origin; git submodule -q add ../lib; git commit -qm lib; git tag v2
+		git submodule -q add ../more; echo 3 > file; git commit -qam more; mv ../more ../away`)
+	const with = `"submodules":true`
+	d.Apply(at("v2", with))
+	d.Refuses(at("main", with), "git submodule")
+	d.Observes(at("v2", with), "null")
+	d.Expect("cat app/file app/lib/file; mv away more", "2 2")
+	d.Apply(at("main", with))
 }
 
 func TestFileAsItWasCheckedOutIsNoEdit(t *testing.T) {
