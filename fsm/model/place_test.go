@@ -10,6 +10,9 @@ func TestFieldsOfResourcesAreRefusedWithoutFormat2OrEffect(t *testing.T) {
 	const file, needs = `"files": [{"name": "f", "path": "/f", `, `: this needs "format: 2"`
 	const command = `"resources": [{"collection": "commands", "name": "c", "attributes": {"run": "echo ${HOME:-/}"`
 	for doc, want := range map[string]string{
+		`"services": [{"name": "s", "health": "true"}]`:                         "services[0].health" + needs,
+		`"format": 2, "services": [{"name": "s", "startTimeout": 601}]`:         "startTimeout must be 1 to 600",
+		`"format": 2, "services": [{"name": "s", "health": "a\u0000"}]`:         "health has a NUL character",
 		file + `"ensure": "absent"}]`:                                           "files[0].ensure" + needs,
 		file + `"keepContent": true}]`:                                          "files[0].keepContent" + needs,
 		file + `"validate": ["a", "%s"]}]`:                                      "files[0].validate" + needs,

@@ -71,14 +71,16 @@ func TestOnlyCommandsForOneHostShowErrorsThatMayContainSecrets(t *testing.T) {
 	stop := sh.agent("")
 	sh.ok("app install web web1")
 	stop()
-	sh.drifts("services", "nginx", `{"error":""}`, `{"error":"it printed this"}`)
-	for line, want := range map[string]string{
-		"drift list web1": "it printed this",
-		"drift show web1 applications/web/services/nginx": "it printed this",
-		"drift list": agents.HiddenOutput,
-	} {
-		if got := sh.ok(line); !strings.Contains(got, want) {
-			t.Errorf("%s: want %q in\n%s", line, want, got)
+	for _, key := range []string{"error", "unhealthy"} {
+		sh.drifts("services", "nginx", `{"`+key+`":""}`, `{"`+key+`":"it printed this"}`)
+		for line, want := range map[string]string{
+			"drift list web1": "it printed this",
+			"drift show web1 applications/web/services/nginx": "it printed this",
+			"drift list": agents.HiddenOutput,
+		} {
+			if got := sh.ok(line); !strings.Contains(got, want) {
+				t.Errorf("%s: want %q in\n%s", line, want, got)
+			}
 		}
 	}
 }

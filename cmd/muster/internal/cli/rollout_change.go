@@ -320,11 +320,11 @@ func (s *session) noteFailures(change model.ChangeView) {
 	failed := 0
 	skipped := 0
 	for _, task := range change.Tasks {
-		if task.Status != model.TaskError {
+		if task.Status != model.TaskError || task.Error == model.UndoneText {
 			continue
 		}
 
-		if task.OrderNum == 0 && strings.HasPrefix(task.Error, "undone") { // the report is about the whole change
+		if strings.HasPrefix(task.Error, "undone") { // the report is about the whole change
 			for line := range strings.SplitSeq(task.Error, "\n") {
 				s.note("change %d: %s", change.OrderNum, output.OneLine(line))
 			}
