@@ -115,7 +115,7 @@ func TestContainerThatStillMigratesAtItsTimeoutIsLeftRunning(t *testing.T) {
 	r := startWithDatabase(t, "")
 	r.muster("env", "edit", r.site.Env, "--drift", "enforce", "--yes")
 	r.buildDatabase("2", "redis-cli set schema half; redis-cli blpop proceed 0; redis-cli rename order order:1")
-	r.contains(r.musterFails(r.declareDatabase("2", "startTimeout: 5")...), "muster revert")
+	r.contains(r.musterFails(r.declareDatabase("2", "startTimeout: 5")...), "nothing was undone", "muster revert")
 	r.must(lacks(r.sh(askRedis("get schema")), "half"))
 
 	// Podman must not kill the container either when it declares it unhealthy.
