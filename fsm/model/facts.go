@@ -1,9 +1,6 @@
 package model
 
-import (
-	"strings"
-	"time"
-)
+import "time"
 
 // FactsRow holds a host's accepted facts, which expand its applications and decide its roles. They are updated to the
 // agent's latest facts only once the resulting change has been planned. If a host has no such row, the latest facts are
@@ -51,11 +48,6 @@ func (q *Quarantine) State() ReviewState {
 // Reason says why a host does not use what its machine has reported, and what to do about it.
 func (q *Quarantine) Reason() string {
 	const maxNamed = 5
-	secrets := strings.Join(q.Secrets[:min(len(q.Secrets), maxNamed)], ", ")
-	if len(q.Secrets) > maxNamed {
-		secrets += " and more"
-	}
-
 	subject := "facts"
 	if q.Name != "" {
 		subject = "name and facts"
@@ -67,7 +59,7 @@ func (q *Quarantine) Reason() string {
 	}
 
 	return "the " + subject + " that its machine reports " + status + ", because they would deliver new secrets (" +
-		secrets + "): see muster host facts --review"
+		FirstNames(q.Secrets, maxNamed) + "): see muster host facts --review"
 }
 
 // ReviewState says whether anybody has decided about a machine's report.

@@ -60,11 +60,6 @@ func QuotaWarning(r state.Reader, orgs []*model.OrganizationRow, capacity int64)
 		return ""
 	}
 
-	who := names[0]
-	if len(names) > 1 {
-		who = fmt.Sprintf("%s and %d more", who, len(names)-1)
-	}
-
 	return fmt.Sprintf("the byte quota of %s exceeds the %d MiB that the disks can hold, so one organization can use up "+
-		"the space of all: lower the quota, or enlarge the disks", who, capacity>>20)
+		"the space of all: lower the quota, or enlarge the disks", model.FirstNames(names, 1), capacity>>20)
 }
