@@ -78,6 +78,19 @@ func TestServerWithCertificatesNeedsACMEAndGoesFirst(t *testing.T) {
 	}
 }
 
+func TestServerThatArrivesLaterReappliesACME(t *testing.T) {
+	for server, setting := range serversWithCertificates() {
+		w, host := certificateHost(t, server, setting)
+		w.Do(w.Install(host, "acme"))
+		w.Finish(host)
+
+		w.Do(w.Install(host, server))
+		if got, _ := planned(w, host); !slices.Equal(got, []string{server, "acme"}) {
+			t.Errorf("installing %s applies %v", server, got)
+		}
+	}
+}
+
 func TestPeersAreCheckedAndCounted(t *testing.T) {
 	for server, setting := range serversWithCertificates() {
 		for peers, want := range map[string]string{

@@ -278,6 +278,7 @@ func (rec *recording) factsChangedSince(r state.Reader, old *recording) []string
 
 // Options returns the options that the scope's write has for a transition from a host's baseline.
 func (s *Scope) Options(t *Transition) (all model.ChangeOptions) {
+	followers := t.followersOfNewApplications()
 	for _, sent := range t.From {
 		var options model.InstallationOptions
 		if in, stays := t.To.find(sent.AppID); !stays {
@@ -285,7 +286,7 @@ func (s *Scope) Options(t *Transition) (all model.ChangeOptions) {
 			options.Purge = slices.Contains(s.Delta.Purged, id)
 			options.SkipHandlers = slices.Contains(s.Delta.SkipHandlers, id)
 		} else if !s.Delta.Unsent {
-			options.Force = slices.Contains(s.Delta.ForcedApps, in.AppID)
+			options.Force = slices.Contains(s.Delta.ForcedApps, in.AppID) || isFollower(t.View, followers, in.AppID)
 			if in != sent || len(s.Delta.ForcedKeys) > 0 {
 				options.ForcedKeys, options.NewKeys = s.keyOptions(t.step(in))
 			}
@@ -322,12 +323,7 @@ func (s step) describeReport() (what, names string) {
 	}
 
 	changed = append(changed, slices.DeleteFunc(s.changedKeys(), func(key string) bool { return key == FactsVariable })...)
-	names = strings.Join(changed[:min(len(changed), maxNamed)], ", ")
-	if len(changed) > maxNamed {
-		names += " and more"
-	}
-
-	return what, names
+	return what, model.FirstNames(changed, maxNamed)
 }
 
 // differsOnlyInDefaults reports whether two versions of a format 1 application differ in nothing but their parameters.

@@ -30,7 +30,27 @@ func moveFollowers(r state.Reader, contexts []*model.ContextRow) {
 // indexOfFollower returns the index of the first installation of a follower, or -1.
 func indexOfFollower(r state.Reader, contexts []*model.ContextRow, follower model.Follower) int {
 	return slices.IndexFunc(contexts, func(installed *model.ContextRow) bool {
-		app, ok := state.Get[model.ApplicationRow](r, installed.AppID)
+		return isFollower(r, []model.Follower{follower}, installed.AppID)
+	})
+}
+
+// followersOfNewApplications returns the followers of the applications that the transition installs. They have to be
+// applied again to complete these applications, even if nothing has changed for them.
+func (t *Transition) followersOfNewApplications() (followers []model.Follower) {
+	for _, in := range t.To {
+		if _, wasSent := t.From.find(in.AppID); !wasSent {
+			app, _ := state.Get[model.ApplicationRow](t.View, in.AppID) // To was recorded from this view
+			followers = append(followers, app.Document.FollowedBy...)
+		}
+	}
+
+	return followers
+}
+
+// isFollower reports whether an application is one of the followers.
+func isFollower(r state.Reader, followers []model.Follower, appID string) bool {
+	return slices.ContainsFunc(followers, func(follower model.Follower) bool {
+		app, ok := state.Get[model.ApplicationRow](r, appID)
 		return ok && follower.Matches(app)
 	})
 }
