@@ -14,6 +14,7 @@
 # * Another firewall, such as firewalld, ufw or `nftables.service`, would block ports that you open here, so the change fails if one is in
 #   use. RHEL runs firewalld by default. Set `firewall_take_over` to turn the other firewall off. Uninstalling turns it on again.
 # * **Ports that Docker publishes are not closed by this application.** Publish them on one address, or see `docker_publish_address`.
+# * Containers can reach Podman's DNS server, on port 53 of the interfaces `podman*`, so they find each other by name.
 # * A change that cuts the agent off is [undone](../applications.md#risky-changes). One that would close all ports on which SSH listens is
 #   refused, and so is any change while these ports cannot be determined.
 # * A list of sources may be a setting that selects hosts.
@@ -111,10 +112,12 @@ commands:
         && (rule.protocol!'tcp') == 'udp')?map(rule -> rule.ports![])?flatten)?join(' ')}
     run: |
       ! grep -qsE '"input":"(drop|reject)"' /var/lib/muster-firewall/rules.nft || exit 0
+      # The sockets of Podman's DNS server stay reachable.
+      inodes=$(for pid in $(pidof aardvark-dns); do readlink /proc/$pid/fd/*; done | sed -n 's/^socket:.\([0-9]*\)./\1/p' | xargs)
       # closed PROTOCOL STATE RANGES: the ports that listen on more than the loopback interface, and are in none of the ranges.
       # High UDP ports belong to clients, unless the kernel has opened them, as for WireGuard.
       closed() {
-        cat /proc/net/$1 /proc/net/${1}6 2>/dev/null |
+        cat /proc/net/$1 /proc/net/${1}6 2>/dev/null | awk -v inodes=" $inodes " '!index(inodes, " " $10 " ")' |
           awk -v state=$2 '$4 == state && $2 !~ /^((0+FFFF0000)?......7F|0+01000000):/ && (state == "0A" || $2 ~ /:[0-7]/ || $10 == 0) { sub(/.*:/, "0x", $2); print $2 }' |
           xargs -r printf '%d\n' | sort -nu |
           awk -v ranges="$3" -v protocol=$1 '{ for (i = split(ranges, all, " "); i; i--) { n = split(all[i], ends, "-"); if ($1 >= ends[1] + 0 && $1 <= ends[n] + 0) next }
@@ -187,7 +190,9 @@ firewall:
       ] + firewall_rules?map(rule -> {'action': 'accept'} + rule) + [
         {'action': 'accept', 'sources': firewall_trusted_sources?map(s -> s?is_hash?then(s.address, s))},
         {'action': 'accept', 'protocol': 'tcp', 'ports': firewall_tcp_ports},
-        {'action': 'accept', 'protocol': 'udp', 'ports': firewall_udp_ports}
+        {'action': 'accept', 'protocol': 'udp', 'ports': firewall_udp_ports},
+        {'action': 'accept', 'protocol': 'udp', 'ports': [53], 'interface': 'podman*'},
+        {'action': 'accept', 'protocol': 'tcp', 'ports': [53], 'interface': 'podman*'}
       ] + firewall_trusted_interfaces?map(name -> {'action': 'accept', 'interface': name})
         + firewall_ping?then([{'action': 'accept', 'protocol': 'icmp'}], [])
       )?filter(rule -> (rule.ports![0])?has_content && (rule.sources![0])?has_content)}
