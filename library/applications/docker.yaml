@@ -32,7 +32,7 @@ parameters:
     description: all members of the group `docker`, **who can become root**; without a setting the group stays as it is
     schema: {type: array, items: {type: string, pattern: '^[a-z_][a-z0-9_.-]{0,31}$'}}
   - key: docker_data_root
-    description: directory of images, containers and volumes; a change does not move them
+    description: directory of images, containers and volumes; to change it once there are containers or volumes, stop Docker and move the directory first
     value: /var/lib/docker
     schema: {type: string, pattern: '^/[\w./-]+$'}
   - key: docker_live_restore
@@ -125,6 +125,14 @@ files:
       - -ec
       - |
         command -v dockerd >/dev/null || exit 0
+        # Asking a stopped daemon would start it.
+        if systemctl -q is-active docker.service; then
+          old=$(docker info -f '{{.DockerRootDir}}')
+          if [ "$(realpath -m "$old")" != "$(realpath -m "$2")" ] && [ -n "$(docker ps -aq; docker volume ls -q)" ]; then
+            echo "Docker would start without its containers and volumes: stop it, move $old to $2, and apply again"
+            exit 1
+          fi
+        fi
         if dockerd --help | grep -q -e --validate; then exec dockerd --validate --config-file "$1"; fi
         copy=$(mktemp)
         trap 'rm -f "$copy"' EXIT
@@ -134,6 +142,7 @@ files:
         case $said in *"needs to be started with root"*) ;; *) echo "$said"; exit 1;; esac
       - sh
       - "%s"
+      - "${docker_options['data-root']!docker_data_root}"
     risky: {timeout: 300}
     content: |
       <#assign configured = {

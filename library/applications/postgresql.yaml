@@ -15,8 +15,9 @@
 # * PostgreSQL must accept the options before they are written. A change reloads the server, and restarts it only if an option needs that.
 #   What you set with `ALTER SYSTEM` wins over them.
 # * Users and databases are checked every ten minutes.
-# * Another `postgresql_version` creates a new, empty cluster, and removes the old server but not its data. Upgrade with
-#   `pg_upgradecluster` first.
+# * If the server rejects an access rule, or doesn't start with an option, the old files [return](../applications.md#risky-changes).
+# * Before you change `postgresql_version`, move the data with `pg_upgradecluster`. Otherwise the change is refused, because the new
+#   cluster would be empty. The old server is then removed, but its data stays.
 #
 # An existing cluster keeps its databases, its `postgresql.conf` and the roles that you don't list. If it would lose an address, an access
 # rule, or a listed role's password, the installation changes nothing and names them, until you set `postgresql_take_over`.
@@ -154,6 +155,10 @@ files:
   - name: options
     path: /etc/postgresql/${postgresql_version}/main/conf.d/muster-options.conf
     notify: run postgresql-reload
+    risky:
+      timeout: 900
+      # A failed restart leaves the server stopped.
+      undo: [sh, -c, '! systemctl -q is-failed "$1" || systemctl start "$1"', sh, "postgresql@${postgresql_version}-main"]
     owner: postgres
     mode: 600
     validate: ["/usr/lib/postgresql/${postgresql_version}/bin/postgres", -C, port, -D, /, -c, "config_file=%s"]
@@ -170,6 +175,7 @@ files:
   - name: access
     path: /etc/postgresql/${postgresql_version}/main/pg_hba.conf
     notify: run postgresql-reload
+    risky: {timeout: 900}
     owner: postgres
     group: postgres
     mode: 640
@@ -226,6 +232,21 @@ commands:
       END
       )
       [ -z "$lost" ] || refuse "the existing cluster would lose: $(echo "$lost" | paste -sd';' | sed 's/;/; /g')"
+  # A guard that has passed doesn't run again, so each version has its own.
+  - name: postgresql-keeps-data
+    each: "${[postgresql_version?string]}"
+    guard: true
+    environment: {VERSION: "${item}"}
+    run: |
+      for file in /etc/postgresql/*/main/conf.d/muster-listen.conf; do
+        old=$(echo "$file" | cut -d/ -f4)
+        [ "$old" != "$VERSION" ] && [ -e "/etc/postgresql/$old/main/postgresql.conf" ] || continue
+        # pg_upgradecluster creates the new cluster, and keeps the old one from starting.
+        if [ -e "/etc/postgresql/$VERSION/main/postgresql.conf" ] && ! grep -qs '^auto' "/etc/postgresql/$old/main/start.conf"; then continue; fi
+        echo "the databases are in the cluster $old/main, and PostgreSQL $VERSION would start without them." \
+          "Move them with pg_upgradecluster first, or set postgresql_version to $old"
+        exit 1
+      done
   - name: postgresql-user
     each: "${postgresql_users}"
     place: after-services
@@ -267,19 +288,6 @@ commands:
       select format('grant %I to %I', r, :'name') from unnest(string_to_array(:'roles', ' ')) r \gexec
       comment on role :"name" is 'Managed by Muster';
       END
-  - name: postgresql-former-users
-    place: after-services
-    user: postgres
-    environment:
-      PGCLUSTER: ${postgresql_version}/main
-      NAMES: "${postgresql_users?map(user -> user.name)?sort?join(' ')}"
-      FORMER: from pg_roles where rolcanlogin and shobj_description(oid, 'pg_authid') = 'Managed by Muster' and rolname <> all(string_to_array(:'names', ' '))
-    readOnly: true
-    check: |
-      found=$(echo "select rolname $FORMER" | psql -XAt -v ON_ERROR_STOP=1 -v names="$NAMES")
-      [ -z "$found" ] || { echo "these can still log in:" $found; exit 1; }
-    run: |
-      printf '%s\n' "select format('alter role %I nologin', rolname) $FORMER \\gexec" | psql -Xq -v ON_ERROR_STOP=1 -v names="$NAMES"
   - name: postgresql-database
     each: "${postgresql_databases}"
     place: after-services
@@ -308,6 +316,20 @@ commands:
       psql -Xq -v ON_ERROR_STOP=1 -v extensions="$EXTENSIONS" <<'END'
       select format('create extension if not exists %I cascade', e) from unnest(string_to_array(:'extensions', ' ')) e \gexec
       END
+  # This follows the databases, so that a renamed owner can log in until the new one owns them.
+  - name: postgresql-former-users
+    place: after-services
+    user: postgres
+    environment:
+      PGCLUSTER: ${postgresql_version}/main
+      NAMES: "${postgresql_users?map(user -> user.name)?sort?join(' ')}"
+      FORMER: from pg_roles where rolcanlogin and shobj_description(oid, 'pg_authid') = 'Managed by Muster' and rolname <> all(string_to_array(:'names', ' '))
+    readOnly: true
+    check: |
+      found=$(echo "select rolname $FORMER" | psql -XAt -v ON_ERROR_STOP=1 -v names="$NAMES")
+      [ -z "$found" ] || { echo "these can still log in:" $found; exit 1; }
+    run: |
+      printf '%s\n' "select format('alter role %I nologin', rolname) $FORMER \\gexec" | psql -Xq -v ON_ERROR_STOP=1 -v names="$NAMES"
   - name: postgresql-reload
     environment:
       PGCLUSTER: ${postgresql_version}/main

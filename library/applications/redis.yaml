@@ -11,7 +11,8 @@
 #
 # * A change restarts the server, which keeps its data unless `redis_save` is empty and `redis_appendonly` is false. If it does not start,
 #   the old configuration [returns](../applications.md#risky-changes).
-# * You can switch `redis_appendonly` on a server with data: the running server writes the new files first.
+# * You can switch `redis_appendonly`, or turn on `redis_save`, on a server with data: the running server writes the new files first.
+# * To change `dir` or the name of a data file in `redis_options`, stop Redis and move its files first. Otherwise the change is refused.
 # * Uninstalling keeps `/var/lib/redis`. **With `--purge`, Debian's package deletes it.**
 # * Redis recommends `vm.overcommit_memory: 1`, which you can put into `base_sysctl` of [base](base.md).
 #
@@ -23,6 +24,11 @@ compatibility:
   - {type: debian, version: "13"}
   - {type: ubuntu, version: "22.04"}
   - {type: ubuntu, version: "24.04"}
+warnings:
+  - when: "${!redis_save?has_content && !redis_appendonly && redis_replica_of == ''}"
+    text: a new configuration restarts Redis, which loses its keys, because redis_save is empty and redis_appendonly is false
+  - when: "${redis_replica_of != '' || redis_options.replicaof?? || redis_options.slaveof??}"
+    text: this Redis is a replica, so the primary's data replaces all of its keys
 parameters:
   - key: redis_bind
     description: addresses to listen on; `*` for all of IPv4. One that begins with `-` may be missing
@@ -110,16 +116,35 @@ files:
       said=$({ cat "$1"; echo end-of-file; } | setpriv --reuid redis --regid redis --clear-groups redis-server - 2>&1) || true
       case $said in *">>> 'end-of-file'"*) ;; *) echo "$said"; exit 1;; esac
 
-      # At its start Redis reads either the log or the snapshot, so the running server must write the other one before they are switched.
-      # This is done here because only validate runs whenever the file is written, including for a correction.
       value() { sed -n "s/^$1 //p" "$2" | tail -n 1 | tr -d '"'; }
       old=/etc/redis/redis.conf
-      [ -e $old ] && [ "$(value appendonly $old | grep . || echo no)" != "$(value appendonly "$1")" ] || exit 0
+      [ -e $old ] || exit 0
       export REDISCLI_AUTH="$(value requirepass $old)"
       [ -n "$REDISCLI_AUTH" ] || unset REDISCLI_AUTH
       socket=$(value unixsocket $old)
       ask() { if [ -n "$socket" ]; then redis-cli -s "$socket" "$@"; else redis-cli -p "$(value port $old)" "$@"; fi; }
       change() { reply=$(ask config set "$@"); [ "$reply" = OK ] || { echo "Redis refuses to change $1: $reply"; exit 1; }; }
+
+      # Redis starts empty if it doesn't find its files.
+      for default in dir=/var/lib/redis dbfilename=dump.rdb appenddirname=appendonlydir appendfilename=appendonly.aof; do
+        key=${default%=*}
+        [ "$(value $key $old | grep . || echo ${default#*=})" != "$(value $key "$1" | grep . || echo ${default#*=})" ] || continue
+        if systemctl -q is-active redis-server && [ "$(ask info keyspace | tr -d '\r')" != '# Keyspace' ]; then
+          echo "Redis would start without its keys, because $key changes: stop it, move its files, and apply again"
+          exit 1
+        fi
+      done
+
+      # At its start Redis reads either the log or the snapshot, so the running server must write the one that it will read.
+      # This is done here because only validate runs whenever the file is written, including for a correction.
+      storage() {
+        if [ "$(value appendonly "$1")" = yes ]; then
+          echo log
+        elif [ "$(grep '^save ' "$1" | tail -n 1)" != 'save ""' ]; then
+          echo snapshot
+        fi
+      }
+      case $(storage "$1") in ''|"$(storage $old)") exit 0;; esac
       systemctl start redis-server
       if [ "$(value appendonly "$1")" = no ]; then
         change save "$(value save "$1")" # with save points, the server writes a snapshot when it stops

@@ -71,6 +71,22 @@ func TestLibraryApplicationOnAGuest(t *testing.T) {
 	}
 }
 
+func TestLibraryRefusesAPostgreSQLVersionThatLacksTheData(t *testing.T) {
+	r := start(t)
+	r.offer("postgresql")
+	r.createFromLibrary("postgresql")
+	r.muster("app", "install", "postgresql", host)
+	version := r.sh("ls /etc/postgresql")
+
+	const refusal = "PostgreSQL 99 would start without them"
+	r.contains(r.musterFails("setting", "set", "postgresql_version=99", "--host", host), refusal)
+	r.contains(r.musterFails("host", "reapply", host), refusal)
+	r.sh("pg_isready")
+
+	r.muster("setting", "set", "postgresql_version="+version, "--host", host)
+	r.changesNothing()
+}
+
 // scripts/try-library runs this test. It takes the packages from the machine's own sources.
 func TestLibraryApplicationOnThisMachine(t *testing.T) {
 	if os.Getenv("MUSTER_THROWAWAY") != "yes" {

@@ -10,7 +10,9 @@ answers: |
 steps:
   - run: docker volume create data; tar -C / -c "$(command -v busybox)" | docker import - tiny
     drift: systemctl stop docker.socket docker
-  - set: {docker_options: {nonsense: 1}}
+  - set: {docker_data_root: /srv/docker}
+    fails: would start without its containers and volumes
+  - set: {docker_data_root: /var/lib/docker, docker_options: {nonsense: 1}}
     fails: "don't match any configuration option"
   - set:
       docker_options: {labels: ['note=a "b"'], max-concurrent-downloads: 2}

@@ -4,6 +4,12 @@ steps:
   - drift: echo 'host all all all trust' | tee -a /etc/postgresql/*/main/pg_hba.conf
   - set: {postgresql_options: {work_mem: much}}
     fails: invalid value for parameter "work_mem"
+  - set: {postgresql_options: {shared_preload_libraries: missing}}
+    fails: undone
+  - set: {postgresql_options: {}, postgresql_extra_access: [nonsense]}
+    fails: undone
+  - run: systemctl restart 'postgresql@*'
+    set: {postgresql_extra_access: []}
   - run: head -1 /var/lib/postgresql/*/main/postmaster.pid >/root/pid
     set:
       postgresql_options: {work_mem: 8MB, log_statement: all, log_line_prefix: "it's \\ "}

@@ -32,4 +32,11 @@ steps:
   - run: ask set third 3 # the log of the first time lacks it
     set: {redis_appendonly: true}
     check: test "$(ask get third)" = 3; ask info persistence | grep aof_enabled:1
+  - set: {redis_options: {appendfilename: other.aof}}
+    fails: would start without its keys
+  - set: {redis_options: {}, redis_appendonly: false, redis_save: []}
+    check: ask ping
+  - run: ask set fourth 4
+    set: {redis_save: ["3600 1"]}
+    check: test "$(ask get fourth)" = 4
 uninstalled: test ! -e /usr/bin/redis-server -a -e /var/lib/redis/dump.rdb
