@@ -180,7 +180,7 @@ func TestConfigurationThatAReloadCanRefuseIsRisky(t *testing.T) {
 	for _, name := range []string{"haproxy", "nginx"} {
 		_, doc := get(t, name)
 		for _, file := range doc.Files {
-			if file.Name != "page" && file.Handled().Risky == nil {
+			if file.Name != "page" && file.Name != "interim-certificates" && file.Handled().Risky == nil {
 				t.Errorf("the file %s of %s is not risky", file.Name, name)
 			}
 		}

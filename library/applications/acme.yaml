@@ -18,18 +18,19 @@
 # | [HAProxy](haproxy.md) | `haproxy_acme_domains` | `haproxy` |
 # | Other programs | `acme_certificates`, with `acme_reload` | Its `name` |
 #
-# The application reads the settings of nginx and HAProxy, so set them on the role that has the server, and don't limit them to one
-# application. It is always applied after the server, and a server that uses it fails on a host that lacks it.
+# The application reads the settings of nginx and HAProxy, so don't limit them to one application. It ignores the settings of a server
+# that the host doesn't have. It is always applied after the server, and a server that uses it fails on a host that lacks it.
 #
-# * The chain and the key are in `/var/lib/muster-acme/NAME.pem`. Keys never leave the host. nginx and HAProxy start with a self-signed
-#   placeholder in that file, so their configuration never waits for the CA.
+# * The chain and the key are in `/var/lib/muster-acme/NAME.pem`. Keys never leave the host.
+# * nginx and HAProxy never wait for the CA. Until it responds, they serve the host's existing certificate that covers the most names,
+#   so you can rename a site, or switch to `acme` from your own certificate. Without one, they serve a self-signed placeholder.
 # * If a request fails, for example because DNS isn't ready, the change fails with the CA's reason. The other certificates and the server's
 #   new configuration stay, and Muster [retries](../resource-behavior.md#commands) the change every 20 minutes. Applications that come later in
 #   the change wait for that retry, so list `acme` last.
-# * certbot's timer renews the certificates and reloads the services, even while Muster is down. A placeholder, other names, another CA,
-#   and less than a fifth of the lifetime left are drift.
-# * A certificate that you remove stops renewing, and is deleted. Uninstalling stops all renewals. certbot knows the certificates as
-#   `muster-NAME`, and its other certificates are left alone.
+# * `muster-acme.timer` renews the certificates and reloads the services, even while Muster is down. A placeholder, other names,
+#   another CA, and less than a fifth of the lifetime left are drift.
+# * A certificate that you remove stops renewing. Its files stay until it expires, so adding it again needs no request.
+# * Uninstalling stops all renewals, and keeps the certificates and keys. `--purge` deletes them, except for files that a server still uses.
 #
 # **Several hosts behind one name.** Add `acme_peers: !hosts role:web` to the role's settings. Each host gets its own certificate, and passes
 # a challenge on to port 8402 of the others until one of them responds. The application opens that port to the peers only. If you use
@@ -38,8 +39,9 @@
 # **Wildcards** require a DNS plugin. List its package in `acme_plugins`, set `acme_authenticator`, and put its options in `acme_extra`.
 # Anyone who can set `acme_extra` can do anything on the machine.
 #
-# **Existing certificates** of certbot stay. If something other than the system's timer renews them, the installation changes nothing and
-# names them, until you set `acme_take_over`. `acme_email` also changes the address of an existing account.
+# **An existing certbot setup** is left alone. The application keeps its account, certificates and logs in `/var/lib/muster-certbot`, and
+# uses neither the hooks nor the `cli.ini` in `/etc/letsencrypt`. A plugin's package may install the system's `certbot.timer`, so mask that
+# timer first if your own job renews the certificates in `/etc/letsencrypt`.
 #
 # RHEL has no certbot. To try the one from EPEL, enable that repository, and add your system to the setting `accepted_systems`.
 description: Gets and renews TLS certificates from Let's Encrypt or another ACME authority
@@ -93,7 +95,6 @@ parameters:
     description: >-
       whether a server on port 80 passes `/.well-known/acme-challenge/` on to port 8402; otherwise certbot listens on port 80.
       By default, it is true if nginx or HAProxy requests a certificate
-    value: "${(nginx_sites![])?filter(s -> s.acme!false)?has_content || haproxy_acme_domains?has_content}"
     schema: {type: boolean}
   - key: acme_retry
     description: time between attempts after a failed request; Let's Encrypt allows five failures an hour
@@ -111,25 +112,12 @@ parameters:
     description: lines for certbot's configuration, such as `key-type = rsa`; changing them replaces all certificates
     value: []
     schema: {type: array, items: {type: string}}
-  - key: acme_take_over
-    description: install even if certbot's timer would take over the renewal of existing certificates
-    value: false
-    schema: {type: boolean}
-  - key: acme_system
-    description: values that differ between systems; set it if yours differs from the default
-    value: >-
-      ${{'debian': {'timer': 'certbot.timer'}, 'redhat': {'timer': 'certbot-renew.timer'}}[_facts.osFamily]!{}}
-    schema:
-      type: object
-      additionalProperties: false
-      required: [timer]
-      properties:
-        timer: {type: string, pattern: '^[\w.-]+\.timer$', description: the unit that renews certificates}
 packages:
-  - certbot
+  # The package certbot would add a timer for the certificates in /etc/letsencrypt, and delete them when it is purged.
+  - {name: python3-certbot, recommends: false}
   - openssl
   - {name: "${item}", each: "${acme_plugins}"}
-  - {name: nftables, when: &peers "${acme_proxied && acme_peers?has_content}"}
+  - {name: nftables, when: &peers "${(acme_proxied!true) && acme_peers?has_content}"}
 firewall:
   - name: acme
     when: *peers
@@ -137,15 +125,17 @@ firewall:
       - {action: accept, ports: [8402], sources: "${acme_peers?map(p -> p?is_hash?then(p.address, p))}"}
       - {action: reject, ports: [8402]}
 files:
-  # certbot's timer runs the script without the environment of a command.
+  # The timer runs the script without the environment of a command.
   - name: settings
     path: /etc/muster-acme.conf
     notify: []
     content: |
       # Managed by Muster.
       GROUP=${acme_group}
-      RELOAD='${((nginx_sites![])?filter(s -> s.acme!false)?has_content?then(["nginx"], [])
-        + haproxy_acme_domains?has_content?then(["haproxy"], []) + acme_reload)?unique?join(" ")}'
+      RELOAD='${acme_reload?join(" ")}'
+      LISTED_NAMES='${acme_certificates?map(c -> c.name)?join(" ")}'
+      PROXIED=<#if acme_proxied??>${acme_proxied?c}<#else>auto</#if>
+      HAS_PEERS=${acme_peers?has_content?c}
   - name: script
     path: /usr/local/sbin/muster-acme
     mode: 755
@@ -153,32 +143,63 @@ files:
     verbatim: true
     content: |
       #!/bin/sh
-      # Managed by Muster. CERTIFICATES has one word for each certificate, in the form NAME=DOMAIN,DOMAIN.
+      # Managed by Muster. FOR_NGINX, FOR_HAPROXY and FOR_OTHERS have one word for each certificate, in the form NAME=DOMAIN,DOMAIN.
       set -fu
       export LC_ALL=C
       . /etc/muster-acme.conf
       dir=/var/lib/muster-acme
-      live=/etc/letsencrypt/live
-      renewal=/etc/letsencrypt/renewal
+      state=/var/lib/muster-certbot
+      live=$state/live
+      renewal=$state/renewal
       status=0
+
+      # Prints the servers whose configuration contains $1.
+      servers_with() { grep -lsF "$1" /etc/nginx/nginx.conf /etc/haproxy/haproxy.cfg | cut -d/ -f3; }
+
+      # A server's settings can reach a host that doesn't have the server.
+      proxies=$(servers_with ' muster-acme')
+      CERTIFICATES=${FOR_OTHERS:-}
+      case $proxies in *haproxy*) CERTIFICATES="${FOR_HAPROXY:-} $CERTIFICATES";; esac
+      case $proxies in *nginx*) CERTIFICATES="${FOR_NGINX:-} $CERTIFICATES";; esac
+
+      PORT=80
+      ADDRESS=
+      if [ $PROXIED = true ] || { [ $PROXIED = auto ] && [ -n "$proxies" ]; }; then
+        PORT=8402
+        [ $HAS_PEERS = true ] || ADDRESS=127.0.0.1
+      fi
 
       fail() { echo "$*"; status=1; }
       names() { for wanted in $CERTIFICATES; do echo "${wanted%%=*}"; done; }
-      is_served() { grep -qsF "$dir/$1.pem" /etc/nginx/nginx.conf /etc/haproxy/haproxy.cfg; }
+      is_served() { [ -n "$(servers_with "$dir/$1.pem")" ]; }
+      is_listed() { printf '%s\n' $LISTED_NAMES | grep -qxF "$1"; }
+      is_unexpired() { openssl x509 -noout -checkend 0 -in "$1" >/dev/null 2>&1; }
       contents() { cat "$live/muster-$1/fullchain.pem" "$live/muster-$1/privkey.pem"; }
       x509() { file=$live/muster-$1/cert.pem; shift; openssl x509 -noout -in "$file" "$@" 2>/dev/null; }
       seconds() { date +%s -d "$(x509 "$1" "$2" | cut -d= -f2)"; }
       lifetime() { echo $(($(seconds "$1" -enddate) - $(seconds "$1" -startdate))); }
       stored() { sed -n "s/^$2 = //p" "$renewal/muster-$1.conf" | tr -d '"'; }
       options_digest() { printf '%s\n' "$AUTHENTICATOR" "$OPTIONS" | sha256sum; }
-      has_old_email() { [ -n "$EMAIL" ] && [ -n "$CERTIFICATES" ] && [ "$(cat "$dir/.email" 2>/dev/null)" != "$EMAIL" ]; }
+      has_old_email() { [ -n "$EMAIL" ] && [ -n "$(names)" ] && [ "$(cat "$dir/.email" 2>/dev/null)" != "$EMAIL" ]; }
 
-      # Prints the certificates on the machine that are no longer wanted.
-      unwanted() {
+      # certbot has no option to skip the machine's cli.ini, whose hooks may stop the web server.
+      certbot() {
+        /usr/bin/python3 -Ic 'import sys
+      from certbot._internal.constants import CLI_DEFAULTS
+      from certbot.main import main
+      CLI_DEFAULTS["config_files"].clear()
+      sys.exit(main())' "$@" --non-interactive --config-dir $state --work-dir $state/work --logs-dir $state/logs --max-log-backups 100 9>&-
+      }
+
+      # A second certbot would fail instead of waiting for the first.
+      lock() { install -d -m 700 $state && exec 9<$state && flock 9 || exit; }
+
+      # Prints the names of the certificates on the machine.
+      existing() {
         {
           ls "$renewal" | sed -n 's/^muster-\(.*\)\.conf$/\1/p'
           ls "$dir" | sed -n 's/\.pem$//p'
-        } 2>/dev/null | sort -u | grep -vxF "$(names)"
+        } 2>/dev/null | sort -u
       }
 
       # Prints why the certificate $1 with the domains $2 has to be requested, or nothing.
@@ -206,13 +227,9 @@ files:
         new=$(mktemp "$dir/.new.XXXXXX") || return
         contents "$1" >"$new" && chgrp "$GROUP" "$new" && chmod 640 "$new" && sync "$new" &&
           touch "$dir/.$1.reload" && mv "$new" "$dir/$1.pem" || { rm -f "$new"; return 1; }
-        [ -z "$RELOAD" ] || systemctl try-reload-or-restart $RELOAD || return
+        services=$(printf '%s\n' $(servers_with "$dir/$1.pem") $RELOAD | sort -u)
+        [ -z "$services" ] || systemctl try-reload-or-restart $services || return
         rm "$dir/.$1.reload"
-      }
-
-      renews_on_port() {
-        port=$(stored "$1" http01_port)
-        [ "${port:-80}" = "$PORT" ] && [ "$(stored "$1" http01_address)" = "$ADDRESS" ]
       }
 
       # Editing the renewal's options spares a request when the first peer arrives.
@@ -230,7 +247,7 @@ files:
       run_certbot() {
         options=$(mktemp) || return
         printf '%s\n' "$OPTIONS" >"$options"
-        out=$(certbot "$@" --non-interactive --config "$options" --server "$SERVER" 2>&1)
+        out=$(certbot "$@" --config "$options" --server "$SERVER" 2>&1)
         result=$?
         rm -f "$options"
         [ $result != 0 ] || return 0
@@ -254,19 +271,27 @@ files:
           fail "certificate $1: $reason"
         elif ! is_deployed "$1"; then
           fail "certificate $1: the services don't have its current version in $dir/$1.pem"
-        elif ! renews_on_port "$1"; then
-          fail "certificate $1: its renewal would listen on another address"
         fi
       }
 
-      # A certificate that cannot be replaced must still renew, so a failed request doesn't skip the rest.
       apply_one() {
-        if [ -n "$(request_reason "$1" "$2")" ]; then
-          reason=$(request "$1" "$2") || fail "certificate $1: $reason"
+        if [ -n "$(request_reason "$1" "$2")" ] && ! reason=$(request "$1" "$2"); then
+          fail "certificate $1: $reason"
+          # The server may have borrowed a better certificate than the last one with this name.
+          [ ! -s "$dir/$1.pem" ] && [ -s "$renewal/muster-$1.conf" ] || return 0
         fi
-        [ -s "$renewal/muster-$1.conf" ] || return 0
-        configure_renewal "$1" || fail "certificate $1: cannot configure its renewal"
         is_deployed "$1" || reason=$(deploy "$1" 2>&1) || fail "certificate $1:" $reason
+      }
+
+      renew() {
+        [ -s "$renewal/muster-$1.conf" ] || return 0
+        configure_renewal "$1" && certbot renew --quiet --no-random-sleep-on-renew --cert-name "muster-$1"
+      }
+
+      delete_if_expired() {
+        if is_unexpired "$dir/$1.pem" || is_unexpired "$live/muster-$1/cert.pem"; then return; fi
+        [ ! -e "$renewal/muster-$1.conf" ] || certbot delete --cert-name "muster-$1" || return
+        rm -f "$dir/$1.pem" "$dir/.$1.options" "$dir/.$1.reload"
       }
 
       # Calls $1 for each certificate, even after it has failed for another one.
@@ -279,7 +304,7 @@ files:
             "$1" "$name" "${certificate#*=}"
           fi
         done
-        for name in $(unwanted); do
+        for name in $(existing | grep -vxF "$(names)"); do
           if is_served "$name"; then fail "certificate $name: a server uses it, but acme cannot read that server's settings"; fi
         done
       }
@@ -290,8 +315,9 @@ files:
         if [ $status = 0 ] && has_old_email; then fail 'the CA has another email address'; fi
         ;;
       apply)
+        lock
         install -d -m 755 "$dir"
-        [ -d /etc/letsencrypt/accounts ] || echo "$EMAIL" >"$dir/.email"
+        [ -d $state/accounts ] || echo "$EMAIL" >"$dir/.email"
         each apply_one
         if [ $status = 0 ] && has_old_email; then
           run_certbot update_account --no-eff-email --email="$EMAIL" && echo "$EMAIL" >"$dir/.email" || status=1
@@ -300,16 +326,14 @@ files:
       deploy)
         deploy "${RENEWED_LINEAGE#"$live/muster-"}" || status=1
         ;;
-      check-pruned)
-        for name in $(unwanted); do
-          if [ -e "$renewal/muster-$name.conf" ] || ! is_served "$name"; then fail "certificate $name is no longer wanted"; fi
-        done
-        ;;
-      prune)
-        # A server doesn't start without a file that its configuration names.
-        for name in $(unwanted); do
-          [ ! -e "$renewal/muster-$name.conf" ] || certbot delete --non-interactive --cert-name "muster-$name" || status=1
-          is_served "$name" || rm -f "$dir/$name.pem" "$dir/.$name.options" "$dir/.$name.reload"
+      renew)
+        lock
+        for name in $(existing); do
+          if is_served "$name" || is_listed "$name"; then
+            renew "$name" || status=1
+          else
+            delete_if_expired "$name" || status=1
+          fi
         done
         ;;
       *)
@@ -317,48 +341,33 @@ files:
         ;;
       esac
       exit $status
-services: ["${acme_system.timer}"]
+timers:
+  - name: acme
+    # Twice a day, at a time that depends on the host, because CAs are overloaded on the hour.
+    calendar: >-
+      <#assign n = _host.name?sha256?replace('[a-f]', '', 'r')[0..5]?number % 720>${(n / 60)?floor}/12:${n % 60}
+    persistent: true
+    command: [/usr/local/sbin/muster-acme, renew]
 commands:
-  # The timer renews every certificate. Another job would then find none due, and never reload its services.
-  - name: acme-in-use
-    guard: true
-    when: "${!acme_take_over}"
-    environment: {TIMER: "${acme_system.timer}"}
-    run: |
-      [ ! -e /etc/muster-acme.conf ] && ! systemctl -q is-enabled "$TIMER" 2>/dev/null || exit 0
-      names=$(ls /etc/letsencrypt/renewal 2>/dev/null | sed -n '/^muster-/d; s/\.conf$//p')
-      [ -n "$names" ] || exit 0
-      echo "$TIMER would renew these certificates without the hooks of your own job:" $names"." \
-        'Move the hooks to /etc/letsencrypt/renewal-hooks, and set acme_take_over'
-      exit 1
-  - name: prune
-    place: after-services
-    environment:
-      CERTIFICATES: &certificates >-
-        ${((nginx_sites![])?filter(s -> s.acme!false)?map(s -> {'name': s.name, 'domains': s.domains![s.name]})
-        + haproxy_acme_domains?has_content?then([{'name': 'haproxy', 'domains': haproxy_acme_domains}], [])
-        + acme_certificates)?map(c -> c.name + '=' + c.domains?join(','))?join(' ')}
-    check: /usr/local/sbin/muster-acme check-pruned
-    run: /usr/local/sbin/muster-acme prune
-  - name: forget
-    run: CERTIFICATES= /usr/local/sbin/muster-acme prune
   # This command must stay last. Otherwise its failure would undo the risky steps of the change.
   - name: certificates
     place: after-services
     retry: "${acme_retry}"
     timeout: 900
     environment:
-      CERTIFICATES: *certificates
+      FOR_NGINX: "${(nginx_sites![])?filter(s -> s.acme!false)?map(s -> s.name + '=' + (s.domains![s.name])?join(','))?join(' ')}"
+      FOR_HAPROXY: "<#if haproxy_acme_domains?has_content>haproxy=${haproxy_acme_domains?join(',')}</#if>"
+      FOR_OTHERS: "${acme_certificates?map(c -> c.name + '=' + c.domains?join(','))?join(' ')}"
       SERVER: "${acme_server}"
       EMAIL: "${acme_email}"
       GROUP: "${acme_group}"
-      PORT: "${acme_proxied?then('8402', '80')}"
-      ADDRESS: "${(acme_proxied && !acme_peers?has_content)?then('127.0.0.1', '')}"
       AUTHENTICATOR: "${acme_authenticator}"
       OPTIONS: "${acme_extra?join('\\n')}"
     check: /usr/local/sbin/muster-acme check
     run: /usr/local/sbin/muster-acme apply
-handlers:
-  - on: [_uninstall]
-    name: forget
-    do: [{action: execute, resource: "resource://commands/forget"}]
+    # A server doesn't start without a file that its configuration names.
+    undo: |
+      rm -rf /var/lib/muster-certbot
+      for file in /var/lib/muster-acme/*.pem; do
+        grep -qsF "$file" /etc/nginx/nginx.conf /etc/haproxy/haproxy.cfg || rm -f "$file"
+      done

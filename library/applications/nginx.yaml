@@ -14,10 +14,11 @@
 #     - {name: docs, port: 8080, allow: [10.0.0.0/8]}
 # ```
 #
-# A site with `acme` gets its certificate from Let's Encrypt through the [acme](acme.md) application, and has a self-signed
-# placeholder until then.
+# A site with `acme` gets its certificate from Let's Encrypt through the [acme](acme.md) application. Until then, it keeps the
+# certificate that the host has for its names, or gets a self-signed placeholder.
 #
-# A site without `root`, `proxy` and `redirect` serves `/var/www/NAME`, and gets a start page there if it has none.
+# A site without `root`, `proxy` and `redirect` serves `/var/www/NAME`, and gets a start page there if it has none. If you rename
+# such a site after adding files, the change is refused until you set `root` or copy the directory.
 #
 # All sites are in `/etc/nginx/nginx.conf`, which `nginx -t` must accept before it is written. It includes `conf.d/*.conf`, but not
 # Debian's `sites-enabled`. A change reloads nginx, and fails unless nginx takes it. The old files then [return](../applications.md#risky-changes).
@@ -188,6 +189,70 @@ selinux:
     path: /var/lib/muster-acme
     type: cert_t
 files:
+  # nginx and HAProxy have the same script.
+  - name: interim-certificates
+    when: *acme
+    path: /usr/local/lib/muster/nginx-interim-certificates
+    place: before-files
+    notify: []
+    verbatim: true
+    content: |
+      # Managed by Muster. Provides what the server uses until the CA has issued its certificates. $1 is check or apply.
+      # CERTIFICATES has one word for each certificate, in the form NAME=DOMAIN,DOMAIN.
+      set -efu
+      dir=/var/lib/muster-acme
+
+      # Prints how many of the domains $2 the certificate in the file $1 is valid for.
+      coverage() {
+        openssl x509 -noout -checkend 0 -in "$1" >/dev/null 2>&1 || { echo 0; return; }
+        for domain in $(echo "$2" | tr , ' '); do openssl x509 -noout -checkhost "$domain" -in "$1" || true; done | grep -c 'does match' || true
+      }
+
+      # Prints the files of the certificates that the servers use or have used, as CHAIN or CHAIN:KEY.
+      candidates() {
+        nginx -T 2>/dev/null | sed 's/#.*//' | tr ';{' '\n\n' | tr -d "\"'" | awk '$1 == "ssl_certificate" { chain = $2 }
+          $1 == "ssl_certificate_key" { key = $2 } chain && key { print chain ":" key; chain = key = "" }'
+        grep -so ' crt /[^ ]*' /etc/haproxy/haproxy.cfg | cut -d' ' -f3
+        [ ! -d $dir ] || ls -t $dir | sed -n "s|.*\.pem$|$dir/&|p"
+      }
+
+      has_key() { [ "$(openssl x509 -noout -pubkey -in "${1%:*}")" = "$(openssl pkey -passin pass:none -pubout -in "${1#*:}" 2>/dev/null)" ]; }
+
+      # Prints the candidate that best covers the domains $1, or nothing.
+      best_candidate() {
+        most=0
+        for candidate in $(candidates); do
+          count=$(coverage "${candidate%:*}" "$1")
+          if [ "$count" -gt $most ] && has_key "$candidate"; then
+            most=$count
+            echo "$candidate"
+          fi
+        done | tail -n 1
+      }
+
+      umask 077
+      staged=
+      for certificate in $CERTIFICATES; do
+        name=${certificate%%=*}
+        domains=${certificate#*=}
+        [ "$(coverage "$dir/$name.pem" "$domains")" = 0 ] || continue
+        best=$(best_candidate "$domains")
+        [ -n "$best" ] || [ ! -s "$dir/$name.pem" ] || continue
+        [ "$1" = apply ] || { echo "$dir/$name.pem has no certificate for $domains"; exit 1; }
+
+        install -d -m 755 $dir
+        if [ -n "$best" ]; then
+          awk '/-BEGIN CERTIFICATE-/, /-END CERTIFICATE-/' "${best%:*}"
+          openssl pkey -in "${best#*:}"
+        else
+          openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -days 3650 -subj '/CN=Muster placeholder' -keyout -
+        fi >"$dir/.$name.interim"
+        staged="$staged $name"
+      done
+
+      # No file is replaced earlier, because two sites may have swapped their names.
+      for name in $(printf '%s\n' $staged | sort -u); do mv "$dir/.$name.interim" "$dir/$name.pem"; done
+      if [ -n "$staged" ] && command -v restorecon >/dev/null; then restorecon -R $dir; fi
   - name: certificate
     when: "${nginx_certificate != ''}"
     path: /etc/nginx/certificate.pem
@@ -211,8 +276,28 @@ files:
     path: /etc/nginx/nginx.conf
     notify: run reload
     risky: {timeout: 120}
-    # A summary of the error shows the last line, so the closing remark is dropped.
-    validate: [sh, -c, 'out=$(nginx -qt -c "$1" 2>&1) || { echo "$out" | grep -v "test failed$" >&2; exit 1; }', sh, "%s"]
+    validate:
+      - sh
+      - -c
+      - |
+        # A summary of the error shows the last line, so the closing remark is dropped.
+        out=$(nginx -qt -c "$1" 2>&1) || { echo "$out" | grep -v "test failed$" >&2; exit 1; }
+
+        # A renamed site would serve a start page instead of its files. $2 lists the sites that get a start page.
+        sites() { awk '$1 == "server_name" { gsub(/;/, ""); n = split($0, names) }
+          $1 == "root" { sub(/;/, ""); for (; n > 1; n--) print names[n], $2 }' "$1"; }
+        for name in $2; do
+          [ ! -e "/var/www/$name" ] || continue
+          for domain in $(sites "$1" | awk -v root="/var/www/$name" '$2 == root { print $1 }'); do
+            old=$(sites /etc/nginx/nginx.conf | awk -v domain="$domain" '$1 == domain { print $2; exit }')
+            [ -d "$old" ] && ! grep -qF "root $old;" "$1" && grep -rqv "^$(basename "$old") on " "$old" || continue
+            echo "$domain would stop serving the files in $old: set the site's root, or copy them to /var/www/$name" >&2
+            exit 1
+          done
+        done
+      - sh
+      - "%s"
+      - "${nginx_sites?filter(s -> !(s.root?? || s.proxy?? || s.redirect?? || s.content??))?map(s -> s.name)?join(' ')} "
     content: |
       <#macro lines all indent>
       <#list all as line>
@@ -428,24 +513,13 @@ commands:
       echo 'To install anyway, set nginx_take_over'
       exit 1
   # nginx has to run before the certificate authority can reach it, and doesn't start without a certificate.
-  - name: placeholder
+  - name: nginx-interim-certificates
     when: *acme
     place: before-files
-    environment: {NAMES: "${nginx_sites?filter(s -> s.acme!false)?map(s -> s.name)?join(' ')}"}
-    check: for name in $NAMES; do test -s "/var/lib/muster-acme/$name.pem"; done
-    run: |
-      install -d -m 755 /var/lib/muster-acme
-      cd /var/lib/muster-acme
-      if command -v restorecon >/dev/null; then restorecon -R .; fi
-      umask 077
-      for name in $NAMES; do
-        if [ -s "$name.pem" ]; then continue; fi
-        openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -days 3650 -subj '/CN=Muster placeholder' \
-          -keyout .placeholder -out .certificate
-        cat .certificate >>.placeholder
-        rm .certificate
-        mv .placeholder "$name.pem"
-      done
+    environment:
+      CERTIFICATES: "${nginx_sites?filter(s -> s.acme!false)?map(s -> s.name + '=' + (s.domains![s.name])?join(','))?join(' ')}"
+    check: sh /usr/local/lib/muster/nginx-interim-certificates check
+    run: sh /usr/local/lib/muster/nginx-interim-certificates apply
   - name: reload
     # A reload reports success even if nginx cannot open a port. New workers show that it took the configuration.
     run: |

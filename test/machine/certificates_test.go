@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -16,7 +17,13 @@ import (
 	"github.com/muster-hq/muster/test/lab/guest"
 )
 
-const shopName = "shop.example.org"
+const (
+	shopName = "shop.example.org"
+	blogName = "blog.example.org"
+
+	// renew does what the timer of the application acme does.
+	renew = "systemctl start muster-timer-acme.service || { journalctl -n 20 -u muster-timer-acme; exit 1; }"
+)
 
 // withCertbot returns options for a guest that has certbot already, because installing it takes most of the time.
 func withCertbot(system guest.System) guest.Options {
@@ -109,7 +116,7 @@ func TestCertificateForHAProxyIsRenewedWithoutTheAgent(t *testing.T) {
 	first := web.serves(ca, shopName, nil)
 	web.requestsNothingAgain(ca, apply)
 
-	web.sh("systemctl stop muster-agent; systemctl is-active certbot.timer; systemctl start certbot.service")
+	web.sh("systemctl stop muster-agent; systemctl is-active muster-acme.timer; " + renew)
 	renewed := web.serves(ca, shopName, first)
 
 	r.wait("the renewal to be overdue", func() error {
@@ -128,7 +135,6 @@ func TestCertificateForHAProxyIsRenewedWithoutTheAgent(t *testing.T) {
 }
 
 func TestCertificateWithWrongDNSBlocksNothingAndRecovers(t *testing.T) {
-	const blogName = "blog.example.org"
 	r := startNode(t)
 	ca := acme.Start(t, r.net, acme.DefaultLifetime)
 	web := r.enrollWeb(host, ca, withCertbot(guest.Debian13), "nginx")
@@ -152,13 +158,116 @@ func TestCertificateWithWrongDNSBlocksNothingAndRecovers(t *testing.T) {
 	r.waitMuster([]string{"drift", "show", host}, "in-sync")
 	r.waitMuster([]string{"rollout", "show"}, "succeeded")
 
-	// Removing a site ends its renewals, and another CA replaces the remaining certificate.
+	// Removing a site keeps its files, and another CA replaces the remaining certificate.
 	other := acme.Start(t, r.net, acme.DefaultLifetime)
 	other.Trust(t, web.guest)
 	other.Resolve(t, shopName, web.guest.Address)
 	r.muster(r.certificateSite(other, "nginx", "nginx_sites: ["+shop+"]")...)
 	web.serves(other, shopName, nil)
-	web.expect("echo $(ls /etc/letsencrypt/renewal) $(ls /var/lib/muster-acme)", "muster-shop.conf shop.pem")
+	web.expect(renew+"; echo $(ls /var/lib/muster-acme)", "blog.pem shop.pem")
+}
+
+// acmeSite returns an item of nginx_sites that requests a certificate.
+func acmeSite(name, domains string) string {
+	return fmt.Sprintf("{name: %s, domains: [%s], acme: true}", name, domains)
+}
+
+func TestCertificateIsServedUntilItsReplacementIsIssued(t *testing.T) {
+	r := startNode(t)
+	ca := acme.Start(t, r.net, acme.DefaultLifetime)
+	web := r.enrollWeb(host, ca, withCertbot(guest.Debian13), "nginx")
+	withSites := func(sites ...string) []string {
+		return r.certificateSite(ca, "nginx", "nginx_sites: ["+strings.Join(sites, ", ")+"]")
+	}
+
+	ca.Resolve(t, shopName, web.guest.Address)
+	ca.Resolve(t, blogName, web.guest.Address)
+	original := []string{acmeSite("shop", shopName), acmeSite("blog", blogName)}
+	r.muster(withSites(original...)...)
+
+	// From now on, every request fails.
+	ca.Resolve(t, shopName, r.net.Address)
+	ca.Resolve(t, blogName, r.net.Address)
+	for _, sites := range [][]string{
+		{acmeSite("blog", shopName), acmeSite("shop", blogName)},
+		{acmeSite("store", "new.example.org, "+shopName)},
+	} {
+		r.contains(r.musterFails(withSites(sites...)...), "Muster will retry")
+		web.sh(renew)
+		web.serves(ca, shopName, nil)
+	}
+
+	r.muster(withSites(original...)...)
+	web.serves(ca, shopName, nil)
+	web.serves(ca, blogName, nil)
+
+	// A certificate that the administrator has provided stays, too.
+	web.sh("cp -L /var/lib/muster-certbot/live/muster-shop/*.pem /root")
+	r.muster(withSites("{name: " + shopName + ", certificate_file: /root/fullchain.pem, key_file: /root/privkey.pem}")...)
+	web.sh("rm /var/lib/muster-acme/*.pem")
+	r.contains(r.musterFails(withSites(acmeSite("own", shopName))...), "certificate own")
+	web.serves(ca, shopName, nil)
+}
+
+func TestCertificateThatWasRemovedExpiresAndIsDeleted(t *testing.T) {
+	r := startNode(t)
+	ca := acme.Start(t, r.net, 30*time.Second)
+	web := r.enrollWeb(host, ca, withCertbot(guest.HostRelease), "nginx")
+	ca.Resolve(t, shopName, web.guest.Address)
+	r.muster(r.certificateSite(ca, "nginx", "nginx_sites: ["+acmeSite("shop", shopName)+"]")...)
+	r.muster(r.certificateSite(ca, "nginx", "nginx_sites: []")...)
+
+	web.sh(renew)
+	web.waitSh("! openssl x509 -checkend 0 -in /var/lib/muster-acme/shop.pem")
+	web.expect(renew+"; find /var/lib/muster-acme /var/lib/muster-certbot -name '*shop*'", "")
+	if orders := ca.Orders(t); orders != 1 {
+		t.Errorf("the CA has %d orders, want only the first", orders)
+	}
+}
+
+// handMadeCertbot has hooks in each place where certbot looks for them.
+const handMadeCertbot = `cd /etc/letsencrypt
+	mkdir -p renewal renewal-hooks/pre /root/.config/letsencrypt
+	touch renewal/own.conf
+	printf '#!/bin/sh\ntouch /root/hooked\n' >renewal-hooks/pre/stop; chmod +x renewal-hooks/pre/stop
+	echo 'pre-hook = touch /root/hooked' >>cli.ini
+	echo 'post-hook = touch /root/hooked' >/root/.config/letsencrypt/cli.ini
+	systemctl disable --now certbot.timer`
+
+func TestCertificateRunsNoHookOfAnExistingCertbot(t *testing.T) {
+	r := startNode(t)
+	ca := acme.Start(t, r.net, acme.DefaultLifetime)
+	web := r.enrollWeb(host, ca, withCertbot(guest.Debian13), "nginx")
+	ca.Resolve(t, shopName, web.guest.Address)
+	web.sh(handMadeCertbot)
+	const setup = "find /etc/letsencrypt /root -type f | sort; systemctl show -P ActiveState certbot.timer"
+	before := web.sh(setup)
+
+	r.muster(r.certificateSite(ca, "nginx", "nginx_sites: ["+acmeSite("shop", shopName)+"]")...)
+	first := web.serves(ca, shopName, nil)
+	web.sh("sed -i '1i renew_before_expiry=100 days' /var/lib/muster-certbot/renewal/muster-shop.conf; " + renew)
+	web.serves(ca, shopName, first)
+	web.expect(setup, before)
+}
+
+func TestCertificatesAreRequestedOnlyForInstalledServers(t *testing.T) {
+	r := startNode(t)
+	ca := acme.Start(t, r.net, acme.DefaultLifetime)
+	web := r.enrollWeb(host, ca, withCertbot(guest.HostRelease), "haproxy", "nginx")
+	ca.Resolve(t, shopName, web.guest.Address)
+	ca.Resolve(t, blogName, web.guest.Address)
+	settings := "haproxy_acme_domains: [" + shopName + "], nginx_sites: [" + acmeSite("blog", blogName) + "]"
+	r.muster(r.certificateSite(ca, "haproxy", settings)...)
+	web.serves(ca, shopName, nil)
+	if orders := ca.Orders(t); orders != 1 {
+		t.Errorf("the CA has %d orders, want only HAProxy's", orders)
+	}
+
+	// The setting takes effect when its server arrives, although nothing changes for acme.
+	r.muster(r.certificateSite(ca, "base", settings)...)
+	r.muster(r.certificateSite(ca, "nginx", settings)...)
+	web.serves(ca, blogName, nil)
+	web.changesNothing()
 }
 
 func TestCertificatesOfTwoBalancersRenewSimultaneously(t *testing.T) {
@@ -204,14 +313,13 @@ func TestCertificatesOfTwoBalancersRenewSimultaneously(t *testing.T) {
 	}
 }
 
-// renewTogether does what certbot's timer does, on all hosts concurrently.
+// renewTogether does what the timer does, on all hosts concurrently.
 func renewTogether(hosts []*rig) error {
 	errs := make([]error, len(hosts))
 	var group sync.WaitGroup
 	for i, on := range hosts {
 		group.Go(func() {
-			_, errs[i] = on.guest.Run("sh", "-c",
-				"systemctl start certbot.service || { journalctl -n 20 -u certbot; exit 1; }")
+			_, errs[i] = on.guest.Run("sh", "-c", renew)
 		})
 	}
 

@@ -164,7 +164,6 @@ const handMadeFiles = `mkdir -p /etc/haproxy /etc/redis /etc/docker /etc/systemd
 	echo 'ARGS="--collector.systemd"' >/etc/default/prometheus-node-exporter
 	printf '[Time]\nNTP=time.example.org\n' >/etc/systemd/timesyncd.conf.d/own.conf
 	echo 'Unattended-Upgrade::Origins-Pattern { "origin=Vendor"; }; Unattended-Upgrade::Mail "ops";' >/etc/apt/apt.conf.d/51own
-	mkdir -p /etc/letsencrypt/renewal; touch /etc/letsencrypt/renewal/shop.example.org.conf
 	echo 'PermitRootLogin no' >/etc/ssh/sshd_config.d/50-own.conf
 	useradd -m -s /bin/sh ann; echo ann:secret | chpasswd
 	systemd-run -u listener systemd-socket-activate -l 8099 true
@@ -198,7 +197,6 @@ func TestLibraryNamesWhatItWouldBreak(t *testing.T) {
 		"would be lost: time.example.org",
 		"updates from origin=Vendor; mail to ops",
 		"the restriction permitrootlogin no, the login of ann",
-		"without the hooks of your own job: shop.example.org",
 		"ports that are in use: 8099/tcp",
 		"max_connections 500,LOAD DATA LOCAL,the password and privileges of shop@localhost",
 	)

@@ -31,4 +31,11 @@ steps:
     check: grep -c 8099 /etc/nginx/nginx.conf | grep -x 0; curl -fsS localhost:8080 | grep -x 'shop on web1'
   - run: systemctl stop squatter
     set: {nginx_extra_http: []}
+  - set: {nginx_sites: [{name: blog, domains: [localhost]}]}
+    check: curl -fsS localhost | grep -x 'blog on web1'
+  - run: echo mine >/var/www/blog/index.html
+    set: {nginx_sites: [{name: news, domains: [localhost]}]}
+    fails: would stop serving the files in /var/www/blog
+    check: curl -fsS localhost | grep -x mine
+  - set: {nginx_sites: [{name: news, domains: [localhost], root: /var/www/blog}]}
 uninstalled: test ! -e /usr/sbin/nginx -a ! -e /etc/nginx/certificate.pem -a ! -e /var/www/shop
