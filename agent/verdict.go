@@ -43,6 +43,11 @@ func (s step) controlsUnit() bool { return s.Type == servicesType || s.Type == r
 
 func (ex *execution) isPatch() bool { return len(ex.steps) > 0 && isPatchStep(ex.steps[0].Step) }
 
+// isOneAction reports whether the order only runs an action, such as a restart, and so has no version to undo.
+func (ex *execution) isOneAction() bool {
+	return len(ex.steps) == 1 && ex.steps[0].Verb == wire.VerbAct
+}
+
 // owners returns the set of the applications that the order applies. The owner of a patch or a reboot is "".
 func (ex *execution) owners() map[string]bool {
 	owners := map[string]bool{"": ex.isPatch()}
@@ -235,7 +240,10 @@ func (ex *execution) listServices(ctx context.Context, v *verdict) health.Servic
 		for unit, service := range ex.a.declaredBy(ctx, s.Type, s.Resource, s.Want) {
 			declared[unit] = ex.expectationAfter(s, unit, declared[unit], service)
 			v.steps[unit] = s.num
-			isStarted[unit] = isStarted[unit] || ex.newChecks[s.num] || ex.hasStarted(s, unit)
+
+			// A service that waits for its socket is not restarted for its new files, but its check starts it.
+			isNew := ex.newChecks[s.num] || (service.Check != nil && ex.dependencyChanged(s))
+			isStarted[unit] = isStarted[unit] || isNew || ex.hasStarted(s, unit)
 		}
 	}
 
@@ -331,7 +339,7 @@ func (ex *execution) keepReason(v verdict) string {
 		return "a command with once may have migrated its data"
 	case ex.trial == nil:
 		return "this is its first installation"
-	case !ex.trial.IsOpen():
+	case !ex.trial.IsOpen() || (ex.isOneAction() && ex.trial.IsSafe):
 		return "this attempt has changed nothing"
 	case ex.trial.Irreversible == "" && !hasOldVersion && len(ex.trial.Marks) == 0:
 		return "it did not run before this change either"
@@ -397,6 +405,8 @@ func (ex *execution) unhealthyReason(v verdict) string {
 	case ex.isPatch():
 		advice = ", but ran before the patch or reboot: repair the unit, " +
 			"or give it up with systemctl disable and systemctl reset-failed"
+	case ex.isOneAction():
+		advice = ""
 	case !ex.a.local:
 		advice += ": correct the change, or go back with muster revert"
 	}

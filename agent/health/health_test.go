@@ -102,6 +102,7 @@ func TestWaitEndsAsSoonAsTheVerdictIsCertain(t *testing.T) {
 		"stays up":             {phases: []phase{{0, running}}, seconds: 10},
 		"started earlier":      {phases: []phase{{-7, running}}, seconds: 3},
 		"slow":                 {phases: []phase{{0, starting}, {200, running}}, seconds: 210},
+		"queued":               {phases: []phase{{-999, stopped + " Job=7"}, {20, running}}, seconds: 30},
 		"job":                  {phases: []phase{{0, stopped + " Type=oneshot"}}},
 		"on demand":            {phases: []phase{{0, stopped + " TriggeredBy=web.socket"}}},
 		"skipped":              {phases: []phase{{0, stopped + " Result=exec-condition"}}, healthy: 99},
@@ -237,7 +238,7 @@ func TestSocketsAndMountsOfTheBootMustComeBack(t *testing.T) {
 		"Id=run-netns-1.mount InvocationID=1":                         false,
 	} {
 		u := parseUnits(strings.ReplaceAll(properties+" ActiveState=inactive", " ", "\n"), 0)[0]
-		if fails := u.isSetup() && u.problem(false) != ""; fails != want {
+		if fails := !u.IsFleeting && u.problem(false) != ""; fails != want {
 			t.Errorf("%s: a stopped unit fails the host: %t", properties, fails)
 		}
 	}

@@ -127,7 +127,7 @@ func (m *Monitor) Touched(ctx context.Context, declared Services, isPatch bool) 
 		old := before[u.Name]
 		service := declared[u.Name]
 		wasUnsettled := old.State == "activating" || old.hasCrashedWithin(minUptimeAfterCrash)
-		if u.Changed == old.Changed || wasUnsettled || service.IsExempt || !u.isSetup() {
+		if u.Changed == old.Changed || wasUnsettled || service.IsExempt || old.IsFleeting {
 			continue
 		}
 

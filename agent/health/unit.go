@@ -28,6 +28,7 @@ type Unit struct {
 	Uptime, Age time.Duration
 
 	RefusesRestart bool
+	IsFleeting     bool // it comes and goes by itself, instead of belonging to the machine's setup
 	HasTrigger     bool // a socket, timer or path starts it on demand
 
 	result       string // why it has failed
@@ -36,24 +37,12 @@ type Unit struct {
 	isTransient  bool // systemd-run has made it
 	isSkipped    bool // a condition has prevented its last start
 	isAgent      bool
-	wasInvoked   bool // systemd has started it, and not just found it
 	hasJob       bool
 	startsAtBoot bool
 }
 
 // IsJob reports whether the unit does a piece of work instead of providing a service.
 func (u Unit) IsJob() bool { return u.isTransient || u.isOneshot }
-
-// isSetup reports whether the unit belongs to the machine's setup, as opposed to coming and going by itself. Containers
-// and users mount and unmount file systems all the time.
-func (u Unit) isSetup() bool {
-	if strings.HasSuffix(u.Name, ".mount") {
-		return u.startsAtBoot && u.wasInvoked
-	}
-
-	isSession := strings.HasPrefix(u.Name, "user@") || strings.Contains(u.Name, "getty")
-	return !u.isTransient && !isSession && !u.isScheduled()
-}
 
 func (u Unit) isScheduled() bool { return u.isOneshot && u.HasTrigger }
 
@@ -94,7 +83,7 @@ const (
 func (u Unit) problem(mustRun bool) string {
 	mayRest := u.HasTrigger || u.IsJob() || u.isSkipped
 	switch {
-	case u.State == "failed" && u.result == "exit-code":
+	case u.State == "failed" && u.result == "exit-code" && u.exitStatus != "0":
 		return "has failed (exit status " + u.exitStatus + ")"
 	case u.State == "failed":
 		return strings.TrimSuffix("has failed ("+u.result+")", " ()")
@@ -160,7 +149,7 @@ func unitOf(values map[string]string, now time.Duration) Unit {
 	started := number("InactiveExitTimestampMonotonic")
 	changed := number("StateChangeTimestampMonotonic")
 	isUnmet := number("ConditionTimestampMonotonic") != 0 && values["ConditionResult"] == "no"
-	return Unit{
+	u := Unit{
 		Name:           values["Id"],
 		State:          values["ActiveState"],
 		SubState:       values["SubState"],
@@ -176,11 +165,16 @@ func unitOf(values map[string]string, now time.Duration) Unit {
 		isTransient:    values["Transient"] == "yes",
 		isSkipped:      values["ActiveState"] == "inactive" && (isUnmet || values["Result"] == "exec-condition"),
 		isAgent:        number("MainPID") == int64(os.Getpid()),
-		wasInvoked:     values["InvocationID"] != "",
 		hasJob:         number("Job") != 0,
 		HasTrigger:     values["TriggeredBy"] != "",
 		startsAtBoot:   isStartedAtBoot(values),
 	}
+
+	// Containers and users mount file systems all the time, and a mount without an invocation was there before systemd.
+	isCasualMount := strings.HasSuffix(u.Name, ".mount") && (!u.startsAtBoot || values["InvocationID"] == "")
+	isSession := strings.HasPrefix(u.Name, "user@") || strings.Contains(u.Name, "getty")
+	u.IsFleeting = u.isTransient || u.isScheduled() || isCasualMount || isSession
+	return u
 }
 
 // isStartedAtBoot reports whether the unit with these properties is enabled, and another unit starts it.

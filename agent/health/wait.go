@@ -194,7 +194,8 @@ func (o *observation) judge(ctx context.Context, u Unit) (isFinal bool) {
 		o.upSince = time.Time{}
 
 		// The time that the unit's own step has waited for the start counts too.
-		if !u.isBusy() || max(time.Since(o.start), u.Age) > o.Timeout {
+		isLate := time.Since(o.start) > o.Timeout || (u.State == "activating" && u.Age > o.Timeout)
+		if !u.isBusy() || isLate {
 			o.problem = cmp.Or(problem, "has not finished reloading or stopping")
 		}
 

@@ -128,7 +128,7 @@ func failsRestartOfServiceThatExits(f *farm) {
 	web1 := f.webs[0]
 	f.muster("app", "install", f.create(`{"name":"cache","services":[{"name":"cache","enabled":true}]}`), "web1")
 	web1.write(dropIn, "[Service]\nExecStart=\nExecStart=/bin/sh -c 'sleep 2; false'\n")
-	f.contains(f.musterFails("host", "service", "restart", "web1", "cache", "cache"), "exited within 5s")
+	f.contains(f.musterFails("host", "service", "restart", "web1", "cache", "cache"), "cache.service has failed (exit status 1)")
 	web1.sh("rm " + dropIn)
 	f.muster("host", "service", "restart", "web1", "cache", "cache")
 }
