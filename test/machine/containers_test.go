@@ -20,7 +20,7 @@ const (
 const containerSite = `site: containers
 applications:
   shop:
-    defaults: {shop_image: "shop:1", shop_motd: hello}
+    defaults: {shop_image: "shop:1", shop_motd: hello, shop_access: ro}
     parameters: [{key: shop_password, schema: {secret: true}}, {key: login, schema: {secret: true}}]
     packages: [podman, catatonit]
     files: [{path: /etc/shop.motd, content: "${shop_motd}"}]
@@ -29,7 +29,7 @@ applications:
         image: registry.example.org/${shop_image}
         registryLogin: ${login}
         ports: ["127.0.0.1:8080:8080"]
-        volumes: ["shop-data:/data:ro", "/etc/shop.motd:/www/motd:ro"]
+        volumes: ["shop-data:/data:${shop_access}", "/etc/shop.motd:/www/motd:ro"]
         environment: {DATABASE_URL: "postgres://shop:${shop_password}@db/shop"}
         health: wget -qO- http://127.0.0.1:8080/
         startTimeout: 5
@@ -165,6 +165,7 @@ func TestContainerThatFailsStopsTheRollout(t *testing.T) {
 func TestContainersRestartAloneAndReturnAfterAReboot(t *testing.T) {
 	r := startWithRegistry(t)
 	shown := r.applyContainers("shop, blog")
+	r.muster("setting", "set", "shop_access=rw", "--env", r.site.Env, "--yes")
 	blog := r.containerID("blog")
 	shop := r.containerID("shop")
 	expectRestart := func(want bool, cause string) {
