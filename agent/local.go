@@ -29,7 +29,6 @@ type Local struct {
 	managed func() (map[string]string, error)
 	ex      *execution
 	pending bool // the journal has the order
-	isFirst bool // no earlier run has installed the application
 }
 
 // LocalOptions configures OpenLocal.
@@ -146,15 +145,14 @@ func WantOf(s wire.Step) json.RawMessage {
 
 // Begin starts a catalog. Call Pass or Run for each step in turn, and then Conclude and Finish.
 func (l *Local) Begin(steps []wire.Step, isFirstInstallation bool) {
-	l.isFirst = isFirstInstallation
-	l.ex = &execution{a: l.a, steps: make([]step, len(steps))}
+	l.ex = &execution{a: l.a, steps: make([]step, len(steps)), isFirst: isFirstInstallation}
 	for i, s := range steps {
 		s.Want = WantOf(s)
 		s.Content = ""
 		l.ex.steps[i] = step{Step: s, num: i}
 	}
 
-	if !l.ex.needsTrial(l.isFirst) {
+	if !l.ex.needsTrial() {
 		markUnjournaled(l.ex.steps)
 	}
 
@@ -231,7 +229,7 @@ func (l *Local) accept() error {
 
 	l.ex.order = wire.Order{ID: rand.Text(), Sequence: l.a.journal.Fence().Sequence + 1, Catalogs: []wire.Catalog{catalog}}
 	l.pending = true
-	l.ex.openTrial("the change", l.isFirst)
+	l.ex.openTrial("the change")
 	return l.a.journal.Accept(l.ex.order, l.a.clock.lastSeen())
 }
 

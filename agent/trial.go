@@ -45,8 +45,8 @@ func (a *Agent) recoverTrial(ctx context.Context) error {
 
 // openTrial starts or resumes a trial if the order has risky steps, or may break a service that an earlier order has
 // installed. A trial reverts the whole order unless the machine still works afterward. See package risky.
-func (ex *execution) openTrial(title string, isFirstInstallation bool) {
-	if ex.steps != nil && !ex.needsTrial(isFirstInstallation) {
+func (ex *execution) openTrial(title string) {
+	if ex.steps != nil && !ex.needsTrial() {
 		return
 	}
 
@@ -66,8 +66,8 @@ func (ex *execution) openTrial(title string, isFirstInstallation bool) {
 
 func (s step) isRisky() bool { return s.Risky != nil }
 
-func (ex *execution) needsTrial(isFirstInstallation bool) bool {
-	mayBreakService := ex.a.health != nil && !isFirstInstallation && slices.ContainsFunc(ex.steps, step.mayTouchService)
+func (ex *execution) needsTrial() bool {
+	mayBreakService := ex.a.health != nil && !ex.isFirst && slices.ContainsFunc(ex.steps, step.mayTouchService)
 	return (mayBreakService && !ex.isPatch()) || slices.ContainsFunc(ex.steps, step.isRisky)
 }
 

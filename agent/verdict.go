@@ -50,9 +50,9 @@ func (ex *execution) isOneAction() bool {
 
 // owners returns the set of the applications that the order applies. The owner of a patch or a reboot is "".
 func (ex *execution) owners() map[string]bool {
-	owners := map[string]bool{"": ex.isPatch()}
+	owners := map[string]bool{}
 	for _, s := range ex.steps {
-		if s.Origin.Application != "" {
+		if s.Origin.Application != "" || isPatchStep(s.Step) {
 			owners[s.Origin.Application] = true
 		}
 	}
@@ -150,7 +150,44 @@ func (ex *execution) conclude(ctx context.Context, reach func(context.Context) e
 		return verdict{}, ex.judgeRollback(ctx)
 	}
 
+	if err := ex.rememberMigration(ctx); err != nil {
+		return v, err
+	}
+
 	return v, ex.recordVerdict(ctx, v)
+}
+
+// migrationReason says why this order, or an unfinished attempt before it, may have changed data for good, or is "".
+func (ex *execution) migrationReason() string {
+	switch once := slices.IndexFunc(ex.steps, func(s step) bool { return s.Once }); {
+	case once >= 0:
+		return "a command with once (" + ex.steps[once].Origin.Name + ") may have migrated data"
+	case ex.trial != nil && ex.trial.Irreversible != "":
+		return ex.trial.Irreversible
+	}
+
+	return ex.a.health.IrreversibleReason(ex.owners())
+}
+
+// rememberMigration passes the migrationReason of an order that has stopped halfway on to its retry. The retry lacks
+// the steps that have succeeded, so it would otherwise look safe to undo.
+func (ex *execution) rememberMigration(ctx context.Context) error {
+	m := ex.a.health
+	if m == nil {
+		return nil
+	}
+
+	reason := ""
+	if slices.ContainsFunc(ex.results, func(r wire.StepResult) bool { return r.Status == wire.StatusSkipped }) {
+		reason = ex.migrationReason()
+	}
+
+	if reason == "" && m.IrreversibleReason(ex.owners()) == "" {
+		return nil
+	}
+
+	m.SetIrreversible(ex.owners(), reason)
+	return ex.a.retryWrite(ctx, m.Save)
 }
 
 func (ex *execution) hasStoppedAtUnit() bool {
@@ -219,6 +256,7 @@ func (ex *execution) judge(ctx context.Context) (v verdict, err error) {
 	}
 
 	v.problems = slices.Concat(ex.unready, v.problems)
+	ex.addRefusals(&v)
 	v.culprit = ex.culpritOf(v)
 	v.keepReason = ex.keepReason(v)
 	return v, nil
@@ -289,15 +327,36 @@ func (ex *execution) addBroken(ctx context.Context, v *verdict, broken []string,
 		return
 	}
 
-	for _, unit := range ex.a.health.Down(ctx, broken) {
-		if _, isTouched := v.judged[unit]; !isTouched && declared[unit].MustRun && !ex.isPatch() {
-			call := caller{log: ex.a.log, c: ex.a.types.Get(servicesType), limit: ex.a.stepTimeout}
-			_, _ = call.apply(ctx, unit, json.RawMessage(`{"running":true}`)) // the wait finds out why it fails
+	untouched := health.Services{}
+	for _, unit := range broken {
+		if _, isTouched := v.judged[unit]; !isTouched {
+			untouched[unit] = declared[unit]
 		}
 	}
 
-	for _, unit := range broken {
-		v.judged[unit] = declared[unit]
+	maps.Copy(v.judged, untouched)
+	if !ex.isPatch() {
+		ex.startIfDown(ctx, untouched)
+	}
+}
+
+// startIfDown starts those of the services that must run, but have failed or stopped.
+func (ex *execution) startIfDown(ctx context.Context, services health.Services) {
+	call := caller{log: ex.a.log, c: ex.a.types.Get(servicesType), limit: ex.a.stepTimeout}
+	for _, unit := range ex.a.health.Down(ctx, services) {
+		_, _ = call.apply(ctx, unit, json.RawMessage(`{"running":true}`)) // the wait finds out why it fails
+	}
+}
+
+// addRefusals adds a problem for a service that still runs only because its restart or reload has failed, as with an
+// invalid unit file. It would not survive the next boot.
+func (ex *execution) addRefusals(v *verdict) {
+	for unit, num := range v.steps {
+		s := ex.steps[num]
+		hasFailed := s.Type == servicesType && s.Verb != wire.VerbRelease && ex.results[num].Status == wire.StatusError
+		if hasFailed && len(v.problems) == 0 && ex.a.health.Worked(unit) {
+			v.problems = []health.Problem{{Unit: unit, Reason: "has not accepted the change"}}
+		}
 	}
 }
 
@@ -335,17 +394,17 @@ func (ex *execution) keepReason(v verdict) string {
 	switch {
 	case slices.ContainsFunc(v.problems, health.Problem.IsStarting):
 		return "it may be migrating its data"
-	case slices.ContainsFunc(ex.steps, func(s step) bool { return s.Once }):
-		return "a command with once may have migrated its data"
-	case ex.trial == nil:
+	case ex.migrationReason() != "":
+		return ex.migrationReason()
+	case ex.trial == nil && ex.isFirst:
 		return "this is its first installation"
-	case !ex.trial.IsOpen() || (ex.isOneAction() && ex.trial.IsSafe):
+	case ex.trial == nil || !ex.trial.IsOpen(), ex.isOneAction() && ex.trial.IsSafe:
 		return "this attempt has changed nothing"
-	case ex.trial.Irreversible == "" && !hasOldVersion && len(ex.trial.Marks) == 0:
+	case !hasOldVersion && len(ex.trial.Marks) == 0:
 		return "it did not run before this change either"
 	}
 
-	return ex.trial.Irreversible
+	return ""
 }
 
 // judgeRollback waits for the services that a rollback has restored, and reports the outcome in the steps' results.
@@ -366,6 +425,7 @@ func (ex *execution) judgeRollback(ctx context.Context) error {
 	}
 
 	maps.DeleteFunc(v.judged, func(unit string, _ health.Service) bool { return !m.Worked(unit) })
+	ex.startIfDown(ctx, v.judged)
 	if v.err == nil {
 		v.problems, v.err = m.Wait(ctx, v.judged)
 	}
@@ -374,11 +434,13 @@ func (ex *execution) judgeRollback(ctx context.Context) error {
 	case ctx.Err() != nil:
 		return errStopping
 	case len(v.problems) > 0:
-		ex.markUndone("; the old version does not work either: " + summarize(v.problems))
-	case len(v.judged) > 0 && v.err == nil:
-		ex.markUndone("; the old version is running again")
-	default:
+		ex.markUndone("; the old version is not running again: " + summarize(v.problems))
+	case len(v.judged) == 0 || v.err != nil:
 		ex.markUndone("")
+	case strings.HasPrefix(ex.trial.Report, risky.UndoneInPart):
+		ex.markUndone("; the services run again, but a part of the change is still in place")
+	default:
+		ex.markUndone("; the old version is running again")
 	}
 
 	return ex.recordVerdict(ctx, v)

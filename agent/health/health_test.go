@@ -148,6 +148,7 @@ func TestTouchedUnitsDependOnTheirStateBeforeTheChange(t *testing.T) {
 		"untouched":      {phases: []phase{{-99, running}}},
 		"failed earlier": {phases: []phase{{-99, failed}}},
 		"looped earlier": {phases: []phase{{-1, running + " NRestarts=7"}, {1, running + " NRestarts=8"}}},
+		"recycles":       {phases: []phase{{-5, running}, {1, running + " NRestarts=1"}}, declared: true},
 		"transient":      {phases: []phase{{-99, running + " Transient=yes"}, {1, failed + " Transient=yes"}}},
 		"restarted":      {[]phase{{-99, running}, {1, running}, {2, failed}}, true, true, true},
 		"stopped":        {[]phase{{-99, running}, {1, stopped}}, true, false, true},

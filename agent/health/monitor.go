@@ -40,22 +40,29 @@ type record struct {
 	// Broken has the units that have failed a change, and passed none since. To a retry, they would otherwise look like
 	// units that were broken all along.
 	Broken map[string]breakage `json:"broken"`
+	// Irreversible says, by owner, why the rest of a change that has stopped halfway must not be rolled back either.
+	Irreversible map[string]string `json:"irreversible"`
 	// Failing has the first output of the probes that keep failing, by resource.
 	Failing map[string]string `json:"failing"`
 }
 
 type breakage struct {
-	Owner    string `json:"owner"`
-	ByReboot bool   `json:"byReboot,omitempty"`
+	Owner      string `json:"owner"`
+	WasRunning bool   `json:"wasRunning,omitempty"`
+	ByReboot   bool   `json:"byReboot,omitempty"`
 }
 
 // Open returns a Monitor that keeps its record in a file. If the file is damaged, it returns both an error and a Monitor
 // that works.
 func Open(manager Manager, file string) (*Monitor, error) {
 	m := &Monitor{
-		manager:  manager,
-		file:     file,
-		record:   record{Broken: map[string]breakage{}, Failing: map[string]string{}},
+		manager: manager,
+		file:    file,
+		record: record{
+			Broken:       map[string]breakage{},
+			Irreversible: map[string]string{},
+			Failing:      map[string]string{},
+		},
 		failures: map[string]int{},
 		passed:   map[string]int64{},
 	}
@@ -63,14 +70,14 @@ func Open(manager Manager, file string) (*Monitor, error) {
 	return m, atomicfile.ReadJSON(file, &m.record)
 }
 
-// Save writes the record to disk. Call it after Begin and End, and when Probe reports a change.
+// Save writes the record to disk. Call it after Begin, End and SetIrreversible, and when Probe reports a change.
 func (m *Monitor) Save() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return atomicfile.WriteJSON(m.file, m.record)
 }
 
-// load returns a copy of the record, of which Failing must not be used.
+// load returns a copy of the record, of which Irreversible and Failing must not be used.
 func (m *Monitor) load() record {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -113,6 +120,12 @@ func (m *Monitor) Worked(unit string) bool {
 	return u.works() || (u.State == "inactive" && u.HasTrigger)
 }
 
+// wasRunning reports whether a unit ran before the change, or before an earlier attempt that has broken it.
+func (m *Monitor) wasRunning(unit string) bool {
+	r := m.load()
+	return r.Before[unit].works() || r.Broken[unit].WasRunning
+}
+
 // Touched returns the units that were started, restarted or reloaded since Begin, by whatever means. A unit that is not
 // declared counts only if it worked before, and only with isPatch if it was just stopped.
 func (m *Monitor) Touched(ctx context.Context, declared Services, isPatch bool) (Services, error) {
@@ -133,8 +146,10 @@ func (m *Monitor) Touched(ctx context.Context, declared Services, isPatch bool) 
 
 		// A script or a playbook may have stopped the unit on purpose.
 		wasOnlyStopped := !u.isUp() && u.Started == old.Started
+		mayRecycle := old.Uptime < MinUptime && u.exits() > old.Restarts // it has never been seen to stay up
+		worked := old.works() && !mayRecycle
 		isExpected := service.MustRun && !isPatch
-		if isExpected || (old.works() && (isPatch || !wasOnlyStopped)) {
+		if isExpected || (worked && (isPatch || !wasOnlyStopped)) {
 			touched[u.Name] = service
 		}
 	}
@@ -153,11 +168,11 @@ func (m *Monitor) BrokenBy(owners map[string]bool) (units []string) {
 	return units
 }
 
-// Down returns those of the named units that have failed or stopped.
-func (m *Monitor) Down(ctx context.Context, names []string) (down []string) {
-	units, _ := m.manager.Units(ctx, names) // Wait returns the error
+// Down returns the units of those services that must run, but have failed or stopped.
+func (m *Monitor) Down(ctx context.Context, services Services) (down []string) {
+	units, _ := m.manager.Units(ctx, slices.Sorted(maps.Keys(services))) // Wait returns the error
 	for _, u := range units {
-		if u.problem(true) != "" && !u.isBusy() {
+		if services[u.Name].MustRun && u.problem(true) != "" && !u.isBusy() {
 			down = append(down, u.Name)
 		}
 	}
@@ -178,10 +193,40 @@ func (m *Monitor) End(owner string, judged Services, problems []Problem) {
 
 	hasRebooted := m.record.Before != nil && m.record.Boot != sys.BootID()
 	for _, p := range problems {
-		m.record.Broken[p.Unit] = breakage{Owner: owner, ByReboot: hasRebooted || old[p.Unit].ByReboot}
+		m.record.Broken[p.Unit] = breakage{
+			Owner:      owner,
+			WasRunning: m.record.Before[p.Unit].works() || old[p.Unit].WasRunning,
+			ByReboot:   hasRebooted || old[p.Unit].ByReboot,
+		}
 	}
 
 	m.record.Before = nil
+}
+
+// IrreversibleReason returns what SetIrreversible has stored for one of the owners, or "".
+func (m *Monitor) IrreversibleReason(owners map[string]bool) string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	for owner, reason := range m.record.Irreversible {
+		if owners[owner] {
+			return reason
+		}
+	}
+
+	return ""
+}
+
+// SetIrreversible stores why the next change of some owners must not be rolled back. "" allows that again.
+func (m *Monitor) SetIrreversible(owners map[string]bool, reason string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	for owner := range owners {
+		m.record.Irreversible[owner] = reason
+	}
+
+	maps.DeleteFunc(m.record.Irreversible, func(_, reason string) bool { return reason == "" })
 }
 
 // StillBroken returns the units that an owner's change has broken and that don't run now, and whether a reboot has
@@ -262,7 +307,7 @@ func (m *Monitor) check(ctx context.Context, s Service, u Unit) (isStarting bool
 		return false, nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	ctx, cancel := context.WithTimeout(ctx, min(max(s.Timeout, MinUptime), checkTimeout))
 	defer cancel()
 	err = s.Check(ctx)
 

@@ -126,7 +126,7 @@ func (m *Monitor) listProblems(ctx context.Context, units []Unit, watched map[st
 		}
 
 		if len(lines) > 0 {
-			lines = slices.Insert(lines, 0, "the end of its log:")
+			lines = slices.Insert(lines, 0, "the end of the log of "+u.Name+":")
 		}
 
 		// Summaries show only the last line, and the cause may be in the log or in the check's output.
@@ -190,6 +190,12 @@ func (o *observation) judge(ctx context.Context, u Unit) (isFinal bool) {
 		return true
 	}
 
+	// A condition may keep a service from starting, but a change must not take a service down that way.
+	if u.isSkipped && o.MustRun && !u.IsJob() && o.monitor.wasRunning(u.Name) {
+		o.problem = "has stopped, because a condition of its unit is no longer met"
+		return true
+	}
+
 	if problem := u.problem(o.MustRun); problem != "" || u.isBusy() {
 		o.upSince = time.Time{}
 
@@ -206,12 +212,14 @@ func (o *observation) judge(ctx context.Context, u Unit) (isFinal bool) {
 }
 
 func (o *observation) hasCrashedTooOften(u Unit) bool {
-	exits := u.exits() - o.firstExits
+	allowed := 0
+	patience := MinUptime // the delay before a restart may be long, and the service is down meanwhile
 	if o.mayExit {
-		return exits > maxExits
+		allowed = maxExits
+		patience = minUptimeAfterCrash
 	}
 
-	return exits > 0 || (u.awaitsRestart() && time.Since(o.start) > MinUptime)
+	return u.exits()-o.firstExits > allowed || (u.awaitsRestart() && time.Since(o.start) > patience)
 }
 
 // hasStayedUp reports whether a unit without a problem has run for long enough. Only a process can crash, so a socket,

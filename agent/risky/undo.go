@@ -17,6 +17,9 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
+// UndoneInPart begins the report of a rollback that has left something behind.
+const UndoneInPart = "undone in part: "
+
 // maxListed limits each list of a report.
 const maxListed = 12
 
@@ -59,7 +62,7 @@ func (m *Machine) undo(ctx context.Context, r *Record, reason string) error {
 	u.undoAll(context.WithoutCancel(ctx))
 	r.Report = "undone: " + why
 	if len(u.left) > 0 {
-		r.Report = "undone in part: " + why
+		r.Report = UndoneInPart + why
 	}
 
 	r.Report += reportLine("put back", u.putBack) + reportLine("then", u.ran) + reportLine("not undone", u.left)

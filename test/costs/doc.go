@@ -4,4 +4,6 @@
 // them with the baselines in testdata. After a deliberate change, rewrite the baselines and commit them with it:
 //
 //	go test ./test/costs -update
+//
+// The leader ends a commit when its time is up, so the tests of the server run in virtual time, which stands still.
 package costs

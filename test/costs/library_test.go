@@ -2,6 +2,7 @@ package costs
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/host/inventory"
@@ -64,6 +65,10 @@ func (s *server) measurePerHost(value int) cost {
 }
 
 func TestSettingOfALibraryApplicationKeepsItsCostPerHost(t *testing.T) {
+	synctest.Test(t, measureLibrary)
+}
+
+func measureLibrary(t *testing.T) {
 	s := newLibraryServer(t, 256)
 	s.measurePerHost(4) // the first value replaces a default
 	costs := map[string]cost{"equal hosts": s.measurePerHost(5)}

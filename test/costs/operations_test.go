@@ -2,6 +2,7 @@ package costs
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/muster-hq/muster/core/coretest"
@@ -135,7 +136,9 @@ func measureOperations(t *testing.T, operations []operation, hosts int) map[stri
 	return costs
 }
 
-func TestServerOperationsKeepTheirCosts(t *testing.T) {
+func TestServerOperationsKeepTheirCosts(t *testing.T) { synctest.Test(t, compareOperations) }
+
+func compareOperations(t *testing.T) {
 	// The operations on one host come last, because they add hosts and override a setting.
 	operations := append(operationsOnAllHosts(), operationsOnOneHost()...)
 

@@ -74,7 +74,7 @@ func failedSuccessor(r *rig) {
 	r.musterFails("app", "edit", "swap", "--file",
 		r.local("swap.json", `{"services":[{"name":"new","enabled":true}]}`))
 	changes := r.muster("rollout", "list", "--host", host, "-o", "json")
-	r.contains(changes, "no access with ***", "put back, since what replaces it failed")
+	r.contains(changes, "no access with ***", "the old version is running again")
 	if strings.Contains(changes+r.sh("journalctl -u muster-agent"), "hunter22") {
 		r.t.Error("a change or the agent's log has the secret")
 	}

@@ -226,6 +226,57 @@ func TestBadReleaseIsRolledBack(t *testing.T) {
 	r.contains(r.musterFails("promote", "Live", "--yes"), "has failed on")
 }
 
+func TestOtherWaysToBreakAServiceAreRolledBack(t *testing.T) {
+	r := start(t)
+	r.muster(r.declare(release{version: "one"})...)
+	for cause, bad := range map[string]release{
+		"no module named cart":        {prelude: exitsAtOnce, unit: "Restart=always"}, // it reaches the start limit
+		"has stopped;":                {prelude: "exit"},
+		"is no longer met":            {unit: "[Unit]\nConditionPathExists=/etc/typo"},
+		"has not accepted the change": {unit: "ExecStart=/bin/true"},
+	} {
+		r.failsOnHost(r.declare(bad), cause, "the old version is running again")
+		r.expect(shopVersion, "one")
+	}
+
+	const script = `commands: [{name: build, check: test -e /opt/built, run: touch /opt/built}]`
+	r.failsOnHost(r.declare(release{prelude: exitsAtOnce, more: script}), "a part of the change is still in place")
+
+	// The retry of a change doesn't have the migration that its first attempt has run.
+	apply := r.declare(release{prelude: exitsAtOnce, more: `commands: [
+        {name: migrate, once: true, place: before-files, run: "true"},
+        {name: fetch, place: before-files, check: test -e /run/uploaded, run: "false"}]`})
+	r.failsOnHost(apply, "command fetch")
+	r.sh("touch /run/uploaded")
+	r.failsOnHost(apply, "nothing was undone")
+	r.sh("grep -q cart /opt/shop/shop.pl")
+
+	r.muster(r.declare(release{version: "two"})...)
+	r.failsOnHost(r.declare(release{prelude: exitsAtOnce}), "the old version is running again")
+}
+
+func TestIdleServiceWithASocketIsCheckedAndRolledBack(t *testing.T) {
+	r := start(t)
+	declare := func(prelude string) []string {
+		program := prelude + `; open S, "<&=3"; while (accept C, S) { <C>; print C "up\n"; close C }`
+		r.local("site/muster.yaml", fmt.Sprintf(`site: idle
+applications:
+  shop:
+    files:
+      - {path: /opt/shop.pl, content: %q}
+      - {path: /etc/systemd/system/shop.socket, content: "[Socket]\nListenStream=9000"}
+      - {path: /etc/systemd/system/shop.service, content: "[Service]\nExecStart=/usr/bin/perl /opt/shop.pl"}
+    services: [shop.socket, {name: shop, health: "bash -ec 'exec 3<>/dev/tcp/127.0.0.1/9000; echo >&3; grep up <&3'"}]
+roles: {all: {hosts: "*", applications: [shop]}}`, program))
+		return []string{"apply", "site", "--yes"}
+	}
+
+	r.muster(declare("")...)
+	r.sh("systemctl stop shop.service")
+	r.failsOnHost(declare(exitsAtOnce), "no module named cart", "the old version is running again")
+	r.sh("systemctl is-active shop.socket; systemctl is-active shop")
+}
+
 func TestReleaseWithAMigrationIsNotRolledBackAndKeepsFailing(t *testing.T) {
 	r := startNode(t)
 	first := r.addHost("web1")

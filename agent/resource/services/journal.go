@@ -102,8 +102,9 @@ func failedRun(output string) (run []journalEntry) {
 		case entry.ID != messageRestartScheduled:
 			hasFailed = hasFailed || entry.ID == messageUnitFailed
 			run = append(run, entry)
-		case hasFailed:
+		case hasFailed && slices.ContainsFunc(run, func(e journalEntry) bool { return e.PID != "1" }):
 			return run
+		case hasFailed: // at its start limit, a unit fails without running
 		default:
 			run = nil
 		}

@@ -2,6 +2,7 @@ package services
 
 import (
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -18,6 +19,14 @@ const restartedUnit = `{"_PID": "9", "MESSAGE": "starting again"}
 
 func TestLinesBeforeExitIgnoreOtherRuns(t *testing.T) {
 	if got := linesBeforeExit(restartedUnit); !slices.Equal(got, []string{"starting", "no"}) {
+		t.Errorf("the lines are %q", got)
+	}
+}
+
+func TestLinesBeforeExitReachBeyondTheStartLimit(t *testing.T) {
+	_, earlier, _ := strings.Cut(restartedUnit, "\n")
+	const refused = `{"_PID": "1", "MESSAGE": "Failed with result", "MESSAGE_ID": "` + messageUnitFailed + "\"}\n"
+	if got := linesBeforeExit(refused + earlier); !slices.Equal(got, []string{"starting", "no"}) {
 		t.Errorf("the lines are %q", got)
 	}
 }

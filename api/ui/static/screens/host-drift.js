@@ -22,7 +22,7 @@ const icons = {
   groups: "organization",
   repos: "distributions",
 };
-const unlisted = ["path", "name", "creationTime", "modificationTime", "content"];
+const unlisted = ["path", "name", "creationTime", "modificationTime", "content", "unhealthy"];
 
 /** describe joins a resource that is not in sync with its drift, if it has any. */
 function describe(resource, errors) {
@@ -121,7 +121,7 @@ function Handling({ path, found }) {
   const { data } = useData(`${path}/enforcement?resources=true`);
   const rule = data?.resources.find(({ id }) => id === found.resource);
   const paused = rule?.drift === "enforce" && (data.pause || data.localPause) && "the host is in a maintenance window";
-  const obstacle = rule?.note || paused;
+  const obstacle = rule?.note || paused || (found.currentState.unhealthy && "Muster restarts no running service");
   const exceeded = found.sync !== "WAIVED" && "It has changed again, so the waiver no longer applies. ";
   return html`
     ${
@@ -147,7 +147,8 @@ function Detail({ org, env, host, path, summary, act, refusal, item }) {
   const isFile = item.type === "files";
   const isPlaybook = item.type === "playbooks";
   const reason = found?.currentState.present === false && found.currentState.reason;
-  const inWords = !found || item.sync === "CANNOT_BE_CHECKED";
+  const isUnhealthy = Boolean(found?.currentState.unhealthy);
+  const inWords = !found || item.sync === "CANNOT_BE_CHECKED" || isUnhealthy;
   const definition = withQuery(orgURL(org, "applications", application, isFile ? "files" : "resources"), {
     file: isFile ? name : "",
   });
@@ -155,6 +156,7 @@ function Detail({ org, env, host, path, summary, act, refusal, item }) {
   const edit = isFile && may("edit", org) && html`<a class="btn" href=${definition}>Edit template</a>`;
   const adopt =
     !isPlaybook &&
+    !isUnhealthy &&
     html`
       <button class="btn" onClick=${() => openScreenDialog("drift-adopt", { org, env, host, resource: id })}>
         Adopt
@@ -199,7 +201,7 @@ function Detail({ org, env, host, path, summary, act, refusal, item }) {
             }
           </span>
         </div>
-        ${inWords && html`<p>${sentence((found ?? item).message)}</p>`}
+        ${inWords && html`<p class="anywhere">${sentence((found ?? item).message)}</p>`}
         ${
           !inWords &&
           (reason || ["sudoers", "hostname"].includes(item.type)) &&
