@@ -157,7 +157,7 @@ func (ex *execution) conclude(ctx context.Context, reach func(context.Context) e
 	return v, ex.recordVerdict(ctx, v)
 }
 
-// migrationReason says why this order, or an unfinished attempt before it, may have changed data for good, or is "".
+// migrationReason says why this order, or an unfinished attempt before it, may have migrated data, or is "".
 func (ex *execution) migrationReason() string {
 	switch once := slices.IndexFunc(ex.steps, func(s step) bool { return s.Once }); {
 	case once >= 0:
@@ -215,7 +215,9 @@ func (ex *execution) decide(ctx context.Context, v verdict, reach func(context.C
 
 func (ex *execution) rejectionOf(v verdict) risky.Rejection {
 	rejection := risky.Rejection{Reason: summarize(v.problems) + ex.quote(v), Step: v.culprit}
-	for _, p := range v.problems {
+
+	// A socket can't start while its service runs, and its name is sorted after the service's.
+	for _, p := range slices.Backward(v.problems) {
 		rejection.Broken = append(rejection.Broken, p.Unit)
 		num, isNamed := v.steps[p.Unit]
 		isRestarted := isNamed && (ex.changed(num) || ex.results[num].Status == wire.StatusError)
@@ -323,7 +325,7 @@ func (ex *execution) expectationAfter(s step, unit string, earlier, own health.S
 // addBroken adds the units that an earlier attempt has left broken to v.judged. It starts the ones that are down,
 // because a retry may find that all its steps are done.
 func (ex *execution) addBroken(ctx context.Context, v *verdict, broken []string, declared health.Services) {
-	if ex.failed { // the order has not got far enough to repair them
+	if ex.failed { // the order stopped before it could repair them
 		return
 	}
 
@@ -340,10 +342,10 @@ func (ex *execution) addBroken(ctx context.Context, v *verdict, broken []string,
 	}
 }
 
-// startIfDown starts those of the services that must run, but have failed or stopped.
+// startIfDown starts the services that must run, but have failed or stopped.
 func (ex *execution) startIfDown(ctx context.Context, services health.Services) {
 	call := caller{log: ex.a.log, c: ex.a.types.Get(servicesType), limit: ex.a.stepTimeout}
-	for _, unit := range ex.a.health.Down(ctx, services) {
+	for _, unit := range slices.Backward(ex.a.health.Down(ctx, services)) { // sockets first
 		_, _ = call.apply(ctx, unit, json.RawMessage(`{"running":true}`)) // the wait finds out why it fails
 	}
 }

@@ -482,7 +482,7 @@ files:
       <#if item.content??>${item.content}<#else>${item.name} on ${_host.hostname}</#if>
 services:
   - name: nginx
-    # nginx refuses this request by itself, so the check doesn't depend on a site or its backends.
+    # nginx itself refuses this request, so the check doesn't depend on a site or its backends.
     health: |
       listen=$(sed -nE 's/^ {8}listen ([][0-9a-fA-F:.]+)( default_server)?;$/\1/p' /etc/nginx/nginx.conf | head -n 1)
       case $listen in '') exit 0;; *:*) ;; *) listen=127.0.0.1:$listen;; esac

@@ -164,11 +164,15 @@ func (c *Type) Services(_ context.Context, id string, _ json.RawMessage) health.
 		return health.Services{unitName(id): {IsExempt: true}}
 	}
 
-	service := health.Service{MustRun: true, Timeout: ct.Current.startTimeout(), Check: ct.checkHealth, Log: ct.readLog}
+	service := health.Service{MustRun: true, Timeout: ct.Current.startTimeout(), Log: ct.readLog}
+	if strings.Contains(ct.Current.Quadlet, "\nHealthCmd=") {
+		service.Check = ct.checkHealth
+	}
+
 	return health.Services{unitName(id): service}
 }
 
-// checkHealth runs the container's health check, if it has one, without waiting for Podman's timer.
+// checkHealth runs the container's health check without waiting for Podman's timer. A Quadlet line may turn it off.
 func (ct *container) checkHealth(ctx context.Context) error {
 	_, failure := ct.run(ctx, "podman", "healthcheck", "run", "--", ct.name)
 	if failure == nil || strings.Contains(failure.Error(), "no defined healthcheck") {
