@@ -97,6 +97,11 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 		// A unit that failed too often refuses to start until this call. For a unit that did not fail, it
 		// returns a meaningless error.
 		_ = b.call(ctx, "ResetFailedUnit", name).Err
+
+		// A socket fails again as long as its service is at that limit.
+		if stem, isSocket := strings.CutSuffix(name, ".socket"); isSocket {
+			_ = b.call(ctx, "ResetFailedUnit", stem+".service").Err
+		}
 	}
 
 	// Without a reference, systemd may forget an inactive unit before its result is read. The reference ends with the
