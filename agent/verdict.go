@@ -451,7 +451,7 @@ func (ex *execution) judgeRollback(ctx context.Context) error {
 // recordVerdict stores which services are broken. If that is unknown, it leaves them to the next order.
 func (ex *execution) recordVerdict(ctx context.Context, v verdict) error {
 	if v.judged == nil || v.err != nil {
-		return nil
+		return nil //nolint:nilerr // markUnhealthy reports it
 	}
 
 	ex.a.health.End(ex.steps[v.culprit].Origin.Application, v.judged, v.problems)

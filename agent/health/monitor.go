@@ -52,8 +52,8 @@ type breakage struct {
 	ByReboot   bool   `json:"byReboot,omitempty"`
 }
 
-// Open returns a Monitor that keeps its record in a file. If the file is damaged, it returns both an error and a Monitor
-// that works.
+// Open returns a Monitor that keeps its record in a file. If the file is damaged, it returns both an error and a
+// Monitor that works.
 func Open(manager Manager, file string) (*Monitor, error) {
 	m := &Monitor{
 		manager: manager,

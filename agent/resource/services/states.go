@@ -89,7 +89,7 @@ const (
 // mayRest reports whether it is normal for the unit to be inactive.
 func (u unit) mayRest() bool { return u.triggered || u.skipped || (u.oneshot && u.hasRun) }
 
-// awaitsCondition reports whether a condition has kept a unit from running as w says. Only another start tests it again.
+// awaitsCondition reports whether a condition has kept a unit from running as w says. Only a start tests it again.
 func (u unit) awaitsCondition(w Want) bool {
 	return u.skipped && u.stopped() && !u.oneshot && w.mustRun()
 }

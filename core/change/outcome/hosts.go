@@ -361,7 +361,7 @@ func (j *judge) judgeDrift(h *host) {
 	}
 }
 
-// followsDelivery reports whether drift has appeared on a resource that one of the scope's own changes has just applied.
+// followsDelivery reports whether drift has appeared on a resource that one of the scope's own changes has applied.
 func (j *judge) followsDelivery(h *host, drift *model.DriftRow) bool {
 	for change := range agents.NewestChanges(j.State, drift.HostID, 0) {
 		if !h.isVisible || !j.hasDelivered(h, change.Rollouts()...) {

@@ -324,8 +324,8 @@ func newDriftReason(r state.Reader, row *model.RolloutHostRow) string {
 	return ""
 }
 
-// failsTurn reports whether drift has appeared since a host's turn began, and is either an outage or concerns a resource
-// that the turn has applied.
+// failsTurn reports whether drift has appeared since a host's turn began, and is either an outage or concerns a
+// resource that the turn has applied.
 func failsTurn(r state.Reader, row *model.RolloutHostRow, drift *model.DriftRow) bool {
 	// The service of a host that was already failing these revisions may have broken in an earlier turn.
 	isRecent := !drift.Since.Before(row.Started) || row.Failing == model.FailingThis

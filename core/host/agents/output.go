@@ -95,8 +95,8 @@ func maskOutcomes(r *state.Tx, hostID string, outs []StepOutcome) []StepOutcome 
 	return outs
 }
 
-// replaceOutput returns an observed state in which the output of a program is replaced. That is the reason why a resource
-// cannot be checked, or the output of its health check. A state has at most one of them.
+// replaceOutput returns an observed state in which the output of a program is replaced. That is the reason why a
+// resource cannot be checked, or the output of its health check. A state has at most one of them.
 func replaceOutput(observed json.RawMessage, replace func(key, text string) string) json.RawMessage {
 	fields, _ := resourcetype.ParseObject(observed) // anything else has no output
 	for _, key := range []string{"error", resourcetype.Unhealthy} {
