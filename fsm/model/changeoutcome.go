@@ -39,7 +39,8 @@ type OutcomeScope struct {
 	DriftBefore time.Time
 }
 
-// IgnoreDrift returns the value of OutcomeScope.DriftBefore with which no drift is a failure.
+// IgnoreDrift returns the value of OutcomeScope.DriftBefore with which no drift is a failure, except an outage of a
+// service that the scope's own changes have applied.
 func IgnoreDrift() time.Time { return time.Unix(0, 0) }
 
 // HasHosts reports whether the scope includes the present state of hosts.

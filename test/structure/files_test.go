@@ -21,6 +21,7 @@ func TestCollectionsCreateFilesThroughPackageSys(t *testing.T) {
 		"pkgmgr/run.go":        "a lock in /run",
 		"playbooks/ansible.go": "the inputs of a run, in memory",
 		"playbooks/record.go":  "the agent's state",
+		"repos/apt.go":         "links in a temporary directory, for a trial run of apt",
 		"system/sysctl.go":     "kernel parameters in /proc",
 		"resourcetest":         "tests",
 		"simulated":            "no real machine",

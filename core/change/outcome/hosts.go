@@ -361,8 +361,13 @@ func (j *judge) judgeDrift(h *host) {
 	}
 }
 
-// followsDelivery reports whether drift has appeared on a resource that one of the scope's own changes has applied.
+// followsDelivery reports whether drift has appeared on a resource that one of the scope's own changes has applied. If
+// the scope ignores drift, only an outage counts.
 func (j *judge) followsDelivery(h *host, drift *model.DriftRow) bool {
+	if j.scope.DriftBefore.Equal(model.IgnoreDrift()) && !drift.IsOutage() {
+		return false
+	}
+
 	for change := range agents.NewestChanges(j.State, drift.HostID, 0) {
 		if !h.isVisible || !j.hasDelivered(h, change.Rollouts()...) {
 			break
