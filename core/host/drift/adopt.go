@@ -155,7 +155,7 @@ func (p *Proposal) edit() error {
 	edited := p.app.Document.Resource(p.Drift.Type, p.Drift.Name)
 
 	// Every string of such an application is a template, so a value from the machine must not look like template code.
-	if p.app.Document.IsTemplate() && edited != nil && !model.IsPlain(edited) {
+	if p.app.Document.IsTemplate() && edited != nil && !hasPlainState(edited) {
 		return errors.New("a value of the machine would be read as template code: edit the application")
 	}
 
@@ -173,6 +173,17 @@ func (p *Proposal) edit() error {
 	}
 
 	return nil
+}
+
+// hasPlainState is like model.IsPlain, but ignores a file's validation, which is no part of the state to adopt.
+func hasPlainState(res model.Resource) bool {
+	if file, ok := res.(*model.File); ok {
+		unvalidated := *file
+		unvalidated.Validator = nil
+		return model.IsPlain(&unvalidated)
+	}
+
+	return model.IsPlain(res)
 }
 
 // checkPlain returns an error if the drifted resource cannot be traced to exactly one declaration in the application.
@@ -193,7 +204,7 @@ func (p *Proposal) checkPlain(res model.Resource) error {
 		return errors.New("the application no longer declares it on this host")
 	}
 
-	if !model.IsPlain(res) {
+	if !hasPlainState(res) {
 		return errors.New("its declaration has each or templates, and so stands for other resources too: " +
 			"edit the application or its settings, reapply or waive")
 	}

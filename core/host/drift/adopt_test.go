@@ -191,7 +191,8 @@ func TestAdoptionLeavesTemplatesOfFormat2Alone(t *testing.T) {
 	s.App(`{"format": 2, "name": "two", "parameters": [{"key": "mode", "value": "644"}], "users": [{"name": "plain"}],
 		"groups": [{"name": "twice", "gid": 1, "when": "${mode == '600'}"}, {"name": "twice", "gid": 2, "when": "${mode != '600'}"}],
 		"files": [{"name": "site", "each": ["a", "b"], "path": "/${item}", "content": "x"}, {"name": "moded", "path": "/m", "mode": "${mode}", "content": "x"},
-			{"name": "some", "path": "/s", "when": "${mode != '600'}", "content": "${mode} ${_host.name}\n"}]}`)
+			{"name": "some", "path": "/s", "when": "${mode != '600'}", "content": "${mode} ${_host.name}\n",
+				"validate": ["grep", "${mode}", "%s"]}]}`)
 	s.Do(s.Install(s.IDs["h00"], "two"))
 	s.Settle()
 	adopt := func(resource, observed string) coretest.Write {
