@@ -36,6 +36,9 @@ type Playbook struct {
 	Groups []string `json:"groups,omitempty"`
 	// Vars is a set of extra variables. Ansible never evaluates them as Jinja.
 	Vars map[string]json.RawMessage `json:"vars,omitempty"`
+	// Vault has the decrypted contents of Ansible Vault, by the SHA-256 of their ciphertext. Set it to a setting that a
+	// site declares with !vault.
+	Vault map[string]VaultSecret `json:"vault,omitempty"`
 	// Tags is a list of tags. Only tasks with one of them run.
 	Tags []string `json:"tags,omitempty"`
 	// SkipTags is a list of tags whose tasks are skipped.
@@ -48,6 +51,14 @@ type Playbook struct {
 	// Observe runs the playbook only with --check, and reports what it would change as drift. Tasks with
 	// `check_mode: false` still run.
 	Observe bool `json:"observe,omitempty"`
+}
+
+// VaultSecret is a decrypted file or inline value of Ansible Vault.
+type VaultSecret struct {
+	// Content is the plaintext in base64.
+	Content string `json:"content"`
+	// Texts is a list of the values in the plaintext, which Muster masks in output.
+	Texts []string `json:"texts,omitempty"`
 }
 
 func playbooks() Definition {
