@@ -83,7 +83,7 @@ const (
 func (u Unit) problem(mustRun bool) string {
 	mayRest := u.HasTrigger || u.IsJob() || u.isSkipped
 	switch {
-	case u.State == "failed" && u.result == "exit-code" && u.exitStatus != "0":
+	case u.State == "failed" && u.result == "exit-code" && u.exitStatus != "0" && u.exitStatus != "": // a mount has none
 		return "has failed (exit status " + u.exitStatus + ")"
 	case u.State == "failed":
 		return strings.TrimSuffix("has failed ("+u.result+")", " ()")

@@ -32,7 +32,7 @@ func (f *farm) failsOnFirstHost(command string, reboots int, text string) {
 	}
 
 	f.contains(out, text)
-	if strings.Contains(f.muster("rollout", "show"), "stopped") {
+	if strings.Contains(out, "the rollout has stopped") {
 		f.muster("rollout", "cancel")
 	}
 }
