@@ -223,6 +223,25 @@ func TestCorrectionsWaitForTransitionsAndKeepTheirOrder(t *testing.T) {
 	})
 }
 
+func TestOnlyAnOrderKnowsItsConcurrency(t *testing.T) {
+	t.Parallel()
+	withEnforcement(t, func(s *enforcing) {
+		o := s.order(2, apply("files", "/other", "1"))
+		o.Concurrency = 3
+		s.send(o)
+		s.expectWork(time.Second, "/other=1")
+		if s.files.concurrency != 3 {
+			t.Errorf("the order has the concurrency %d, want 3", s.files.concurrency)
+		}
+
+		s.files.set("/a", "2")
+		s.expectWork(5*time.Second, "/a=1", "restart s")
+		if s.files.concurrency != 0 {
+			t.Errorf("the correction has the concurrency %d, want 0", s.files.concurrency)
+		}
+	})
+}
+
 func TestRestartAfterCorrectionSurvivesStopOfAgent(t *testing.T) {
 	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {

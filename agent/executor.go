@@ -122,6 +122,7 @@ type execution struct {
 //
 // It calls allowChecks as soon as drift checks can no longer mistake a half-finished order for drift.
 func (a *Agent) execute(ctx context.Context, p journal.Progress, allowChecks func()) error {
+	ctx = resource.WithConcurrency(ctx, p.Order.Concurrency)
 	ex := &execution{a: a, order: p.Order, begun: p.Begun}
 	if err := ex.load(ctx, allowChecks); err != nil {
 		return err

@@ -39,6 +39,8 @@ type FakeType struct {
 	watching   []string
 	watchErr   error
 	coupled    bool
+
+	concurrency int // of the last call to Apply
 }
 
 func newFake(name string) *FakeType {
@@ -129,7 +131,7 @@ func (c *FakeType) Check(_ context.Context, id string, want json.RawMessage) (re
 	return d, err
 }
 
-func (c *FakeType) Apply(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (c *FakeType) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	leave, err := c.enter("apply", id)
 	if err != nil {
 		return resource.Diff{}, err
@@ -145,6 +147,7 @@ func (c *FakeType) Apply(_ context.Context, id string, want json.RawMessage) (re
 	c.set(id, value)
 	c.mu.Lock()
 	c.applies = append(c.applies, id+"="+value)
+	c.concurrency = resource.ConcurrencyOf(ctx)
 	c.mu.Unlock()
 	return d, nil
 }

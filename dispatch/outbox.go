@@ -445,6 +445,7 @@ func (d *Dispatcher) encodeOrder(r state.Reader, order *model.Order) ([]byte, er
 		ChangeDigest: change.Digest(),
 		Cancel:       order.Cancel,
 		Mode:         wire.Mode(change.Mode()),
+		Concurrency:  order.Concurrency,
 	}
 
 	for _, catalog := range change.Catalogs {

@@ -75,6 +75,7 @@ type run struct {
 // Invalid input is an error and changes nothing. A step that fails is not an error: the summary counts it, and the
 // later steps are skipped. If ctx ends, Apply finishes the running step first.
 func Apply(ctx context.Context, o Options) (Summary, error) {
+	ctx = resource.WithConcurrency(ctx, 1)
 	r := &run{Options: o, types: resource.Set{}}
 	if err := r.loadInput(); err != nil {
 		return r.summary, err

@@ -65,6 +65,8 @@ type Order struct {
 	Proof     string    `json:"proof,omitempty"`  // see Position
 	Mode      Mode      `json:"mode,omitempty"`   // an observed agent refuses an order without one
 	Catalogs  []Catalog `json:"catalogs"`
+	// Concurrency is how many hosts may be carrying out the order's rollout at the same time, or 0 if that is unknown.
+	Concurrency int `json:"concurrency,omitempty"`
 	// ChangeDigest identifies this version of the change. The agent only stores it, and reports it after a restore.
 	ChangeDigest string `json:"changeDigest,omitempty"`
 	// Contents holds the catalogs and files if they are small. Otherwise the agent fetches them.

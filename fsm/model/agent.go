@@ -248,6 +248,8 @@ type Order struct {
 	Reached  int       `json:"reached,omitempty"`  // see dispatch/wire.Result
 	Cancel   bool      `json:"cancel,omitempty"`
 	Done     bool      `json:"done,omitempty"`
+
+	Concurrency int `json:"concurrency,omitempty"` // see dispatch/wire.Order
 }
 
 // Table names the table of orders.

@@ -105,6 +105,9 @@ type RolloutRow struct {
 	Accepted int          `json:"accepted,omitempty"` // failures up to this wave no longer stop it
 	Attempt  int          `json:"attempt,omitempty"`  // counts the requests to retry
 
+	// Concurrency is how many of its hosts may work at the same time. Each order passes it on to the agent.
+	Concurrency int `json:"concurrency,omitempty"`
+
 	Expires time.Time `json:"expires,omitzero"` // deadline for hosts that can't start an execution yet
 	Killed  time.Time `json:"killed,omitzero"`  // executions up to this time are killed
 }

@@ -56,6 +56,8 @@ type machine struct {
 	orders int      // number of orders that it has received
 	events []string // what the orders did, such as "write /etc/web T1 v1 w1" or "run reload-web"
 	failed []step   // the steps of the last order that failed or were skipped
+
+	concurrency int // how many hosts may work at the same time, according to its last order
 }
 
 // clone returns a separate machine in the same state, without its events.
@@ -219,6 +221,7 @@ func (c *cluster) work(m *machine) {
 		return
 	}
 
+	m.concurrency = c.concurrencyOf(id)
 	before := len(m.events)
 	outcomes := m.run(steps)
 	for _, event := range m.events[before:] {

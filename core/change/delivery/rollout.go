@@ -252,6 +252,12 @@ func paceChanges(tx *state.Tx, ro *model.RolloutRow, requested model.Waves) erro
 	// A released revision gets no default waves, because deliverRevision has found that it needs none.
 	MarkPaced(tx, ro, hosts)
 	SetWaves(tx.Untracked(), ro, requested, len(ro.Revisions) == 0 && countHosts(changes, plans) > 1)
+
+	// In waves, the Runner starts the hosts and knows the number better.
+	if !ro.InWaves() {
+		ro.Concurrency = countHosts(changes, plans)
+	}
+
 	return nil
 }
 
@@ -545,6 +551,7 @@ func handOver(tx *state.Tx, ro *model.RolloutRow, change model.Change) error {
 	rest.Environments = ro.Environments
 	rest.Waves = model.Waves{Batch: ro.Waves.Batch, MaxFailures: ro.Waves.MaxFailures}
 	rest.Active = rest.InWaves()
+	rest.Concurrency = ro.Concurrency
 
 	// A cancel changes no machine, and the reverted rollout may have been stopped.
 	if len(unreverted) > 0 {

@@ -54,6 +54,7 @@ func (p *Repairs) Start(tx *state.Tx, waves model.Waves) (started []*model.Rollo
 		ro, _ := state.Edit[model.RolloutRow](tx, s.Key()) // FindRepairs has read it
 		ro.Active = true
 		ro.Epoch = tx.Epoch()
+		s.narrowBatch(tx.Untracked(), ro, waves)
 		if err := s.requestRetry(tx, ro, ""); err != nil {
 			return nil, err
 		}

@@ -376,6 +376,15 @@ func (s step) apply(tx *state.Tx, decided, current *state.View) (batchResult, er
 		return batchResult{}, nil
 	}
 
+	// A turn may create its host's order, which takes the number from the stored row.
+	if ro.Concurrency != old.Concurrency {
+		stored := *old
+		stored.Concurrency = ro.Concurrency
+		if err := state.Put(tx, &stored); err != nil {
+			return batchResult{}, err
+		}
+	}
+
 	tx.SetActor(ro.Actor)
 	hosts, err := s.applyToHosts(tx, decided, &ro)
 	if err != nil {

@@ -108,6 +108,7 @@ func (w World) nextWork(r state.Reader, s status) step {
 
 	// Without waves, start every pending host that the maintenance windows and limits on concurrent hosts allow.
 	if rows := s.admitted(r, s.in(model.RolloutPending)); len(rows) > 0 && ro.Halt == "" {
+		ro.Concurrency = s.concurrency()
 		return step{rollout: &ro, rows: rows, each: w.release}
 	}
 
@@ -226,6 +227,7 @@ func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
 
 	ro.Wave++
 	ro.WaveSize = len(rows)
+	ro.Concurrency = s.concurrency()
 	return w.startHosts(r, s, &ro, rows)
 }
 

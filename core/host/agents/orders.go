@@ -94,6 +94,8 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		Sequence: syncRow.LastSequence,
 		Issued:   tx.Now(),
 		Expires:  tx.Now().Add(ttl),
+
+		Concurrency: concurrencyOf(tx, change),
 	}
 
 	return o, true, state.Put(tx, o)

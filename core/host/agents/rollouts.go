@@ -189,6 +189,19 @@ func StartInOtherRollouts(tx *state.Tx, c *model.Change) error {
 	return nil
 }
 
+// concurrencyOf returns how many hosts may be working on the rollout of a change at the same time. A change with
+// several rollouts carries the values of all of them, so the largest number applies.
+func concurrencyOf(r state.Reader, c *model.Change) int {
+	hosts := 1
+	for _, key := range c.Rollouts() {
+		if ro, ok := state.Get[model.RolloutRow](r, key); ok {
+			hosts = max(hosts, ro.Concurrency)
+		}
+	}
+
+	return hosts
+}
+
 // needsTurn reports whether a pending host has work in its rollout besides its changes: an action, or unreleased
 // revisions.
 func needsTurn(r state.Reader, row *model.RolloutHostRow) bool {
