@@ -235,7 +235,7 @@ func TestOnlyAnOrderKnowsItsConcurrency(t *testing.T) {
 		}
 
 		s.files.set("/a", "2")
-		s.expectWork(5*time.Second, "/a=1", "restart s")
+		s.expectWork(5*time.Second, "/a=1")
 		if s.files.concurrency != 0 {
 			t.Errorf("the correction has the concurrency %d, want 0", s.files.concurrency)
 		}
