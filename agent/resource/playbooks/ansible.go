@@ -2,7 +2,7 @@ package playbooks
 
 import (
 	"context"
-	_ "embed"
+	"embed"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,20 +19,21 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/exactjson"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-//go:embed callback.py
-var callbackPlugin string
+//go:embed launcher/*.py launcher/*_plugins/*.py
+var launcher embed.FS
 
 // SupervisorCommand is the argument with which this program starts itself for each run. It must then call Supervise.
 const SupervisorCommand = "supervise-playbook"
 
 const (
-	// Everything that may contain secrets goes into a scratch directory in memory: the variables, rendered templates and
-	// the arguments of modules. /run would not do, because the script module needs to execute files.
+	// Everything that may contain secrets goes into a scratch directory in memory: the variables, and what a
+	// controller would keep in its temporary directory. Nothing in it is executed, so it may be mounted with noexec.
 	scratchParent = "/dev/shm"
 	scratchPrefix = "muster-playbook-"
 
@@ -46,13 +47,38 @@ const (
 
 // outcome is the result of one run of ansible-playbook.
 type outcome struct {
-	tasks   []task
+	report
 	failure error // nil if the run succeeded
 }
 
-// run runs a playbook, in check mode if isCheck is set. It first restores the tree, so a run never depends on what
-// somebody has edited there. It returns an error if no task could run. The caller holds the slot.
-func (c *Type) run(ctx context.Context, w *wanted, isCheck bool) (outcome, error) {
+// purpose says why Ansible runs.
+type purpose int
+
+const (
+	toApply   purpose = iota // it only checks if the playbook only observes
+	toRecheck                // the launcher has accepted the playbook before
+)
+
+// launch tells launcher/launch.py about a run.
+type launch struct {
+	Host          string                              `json:"host"`
+	Groups        []string                            `json:"groups"`
+	Inventory     string                              `json:"inventory"`
+	Vault         map[string]resourcetype.VaultSecret `json:"vault"`
+	Concurrency   int                                 `json:"concurrency"` // see resource.ConcurrencyOf
+	IsCheck       bool                                `json:"isCheck"`
+	IsFirstRun    bool                                `json:"isFirstRun"`
+	Notifications string                              `json:"notifications"` // a directory, or "" in a check
+}
+
+// run runs a playbook. It first restores the tree, so a run never depends on what somebody has edited there. It returns
+// an error if no task could run. The caller holds the slot.
+func (c *Type) run(ctx context.Context, w *wanted, why purpose) (outcome, error) {
+	python, err := c.findPython()
+	if err != nil {
+		return outcome{}, err
+	}
+
 	if err := c.syncTree(w); err != nil {
 		return outcome{}, fmt.Errorf("copy the tree to %s: %w", w.Directory, err)
 	}
@@ -64,46 +90,75 @@ func (c *Type) run(ctx context.Context, w *wanted, isCheck bool) (outcome, error
 
 	defer os.RemoveAll(scratch)
 
-	if err := writeInputs(scratch, w); err != nil {
-		return outcome{}, err
+	l := launch{
+		Host:        w.Host,
+		Groups:      w.Groups,
+		Inventory:   w.Inventory,
+		Vault:       w.Vault,
+		Concurrency: resource.ConcurrencyOf(ctx),
+		IsCheck:     w.Observe || why == toRecheck,
+		IsFirstRun:  why == toApply,
+	}
+	if !l.IsCheck {
+		l.Notifications = c.stateFile(w.id, notificationsExtension)
+	}
+
+	if err := writeInputs(scratch, w, l); err != nil {
+		return outcome{}, fmt.Errorf("prepare the run: %w", err)
 	}
 
 	timeout := seconds(w.Timeout, resourcetype.DefaultPlaybookTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it took longer than its timeout of %s", timeout))
 	defer cancel()
 
-	env := append(environment(scratch), "MUSTER_HOST="+w.Host)
-	if !isCheck {
-		env = append(env, "MUSTER_NOTIFICATIONS="+c.stateFile(w.id, notificationsExtension))
-	}
-
 	result, runErr := c.supervise(ctx, job{
-		Argv: append([]string{c.options.Program}, arguments(scratch, w, isCheck)...),
-		Env:  env,
+		Argv: append(python, arguments(scratch, w, l.IsCheck)...),
+		Env:  environment(scratch, w),
 		Dir:  w.Directory,
 	})
 
-	tasks, err := readEvents(filepath.Join(scratch, "events"))
+	r, err := readEvents(filepath.Join(scratch, "events"))
 	if err != nil {
 		return outcome{}, err
 	}
 
-	failure := explainFailure(tasks, result, runErr)
+	failure := explainFailure(r, result, runErr)
 	switch {
-	case failure != nil && len(tasks) == 0:
+	case failure != nil && len(r.tasks) == 0:
 		return outcome{}, failure
-	case failure != nil, slices.ContainsFunc(tasks, func(t task) bool { return !t.isImplicit() }):
-		return outcome{tasks: tasks, failure: failure}, nil
+	case failure != nil, slices.ContainsFunc(r.tasks, func(t task) bool { return !t.isImplicit() }):
+		return outcome{report: r, failure: failure}, nil
 	}
 
 	return outcome{}, fmt.Errorf("no task ran, because no play matches the host %s or no task has the tags: "+
 		"add the host to the inventory, or set host or groups", w.Host)
 }
 
-func readEvents(name string) ([]task, error) {
+// findPython returns the command line of the interpreter that has Ansible, from the first line of ansible-playbook.
+func (c *Type) findPython() ([]string, error) {
+	program := c.options.Program
+	if !path.IsAbs(program) {
+		program, _ = sys.FindProgram(program) // reading it fails
+	}
+
+	script, err := os.ReadFile(program)
+	if err != nil {
+		return nil, fmt.Errorf("%s is not installed: add the package ansible-core to the application", c.options.Program)
+	}
+
+	line, _, _ := strings.Cut(string(script), "\n")
+	interpreter, isScript := strings.CutPrefix(line, "#!")
+	if !isScript || !strings.Contains(interpreter, "python") {
+		return nil, fmt.Errorf("%s is not a Python script: replace it with a link to Ansible's own program", program)
+	}
+
+	return strings.Fields(interpreter), nil
+}
+
+func readEvents(name string) (report, error) {
 	events, err := os.Open(name)
 	if err != nil {
-		return nil, fmt.Errorf("read the report of its tasks: %w", err)
+		return report{}, fmt.Errorf("read the report of its tasks: %w", err)
 	}
 
 	defer events.Close()
@@ -111,9 +166,14 @@ func readEvents(name string) ([]task, error) {
 }
 
 // explainFailure returns why a run failed, or nil if it succeeded.
-func explainFailure(tasks []task, result sys.Result, runErr error) error {
+func explainFailure(r report, result sys.Result, runErr error) error {
 	const hostFailed = 2 // the exit status of ansible-playbook after a failed task
+	tasks := r.tasks
 	switch {
+	case len(r.refusals) > 0 && len(tasks) == 0:
+		return errors.New("refused before its first task: " + summarizeRefusals(r.refusals))
+	case len(r.refusals) > 0:
+		return fmt.Errorf("stopped after %s: %s", tasks[len(tasks)-1].label(), summarizeRefusals(r.refusals))
 	case runErr != nil && len(tasks) > 0:
 		return fmt.Errorf("after %s: %w", tasks[len(tasks)-1].label(), runErr)
 	case runErr != nil:
@@ -125,19 +185,29 @@ func explainFailure(tasks []task, result sys.Result, runErr error) error {
 	// An earlier failure may have been rescued, and tasks of an "always" block may follow the last one.
 	for i, t := range slices.Backward(tasks) {
 		if t.Status == statusFailed && (result.ExitCode == hostFailed || i == len(tasks)-1) {
-			return fmt.Errorf("%s (%s) failed: %s", t.label(), t.Source, t.Message)
+			return t.failure()
 		}
 	}
 
 	return fmt.Errorf("ansible-playbook exited with status %d: %s", result.ExitCode, strings.TrimSpace(result.Stderr))
 }
 
-// writeInputs writes the files that a run reads from its scratch directory.
-func writeInputs(scratch string, w *wanted) error {
-	// The host gets its own inventory, so that it exists even if the project's inventory doesn't list it.
-	inventory := w.Host + "\n"
-	for _, group := range w.Groups {
-		inventory += "[" + group + "]\n" + w.Host + "\n"
+// summarizeRefusals returns the first reasons on one line.
+func summarizeRefusals(refusals []string) string {
+	const maxRefusals = 5
+	text := strings.Join(refusals[:min(len(refusals), maxRefusals)], " | ")
+	if len(refusals) > maxRefusals {
+		text += fmt.Sprintf(" | and %d more", len(refusals)-maxRefusals)
+	}
+
+	return text
+}
+
+// writeInputs writes the launcher and the files that it reads to a scratch directory.
+func writeInputs(scratch string, w *wanted, l launch) error {
+	scripts, _ := fs.Sub(launcher, "launcher") // the name is valid
+	if err := os.CopyFS(scratch, scripts); err != nil {
+		return err
 	}
 
 	variables, err := encodeVariables(w.Vars)
@@ -145,15 +215,16 @@ func writeInputs(scratch string, w *wanted) error {
 		return err
 	}
 
+	description, _ := json.Marshal(l) // it has only plain values
 	for name, content := range map[string]string{
-		"muster.py":     callbackPlugin,
-		"inventory.ini": inventory,
-		"vars.json":     variables,
-		"no-password":   "none\n",
-		"events":        "",
+		"job.json":    string(description),
+		"vars.json":   variables,
+		"empty.cfg":   "",
+		"no-password": "none\n",
+		"events":      "",
 	} {
 		if err := os.WriteFile(filepath.Join(scratch, name), []byte(content), 0o600); err != nil {
-			return fmt.Errorf("prepare the run: %w", err)
+			return err
 		}
 	}
 
@@ -175,25 +246,16 @@ func encodeVariables(vars map[string]json.RawMessage) (string, error) {
 
 	marked := resourcetype.MapTexts(plain, func(text string) any {
 		return map[string]string{"__ansible_unsafe": text}
-	}).(map[string]any)
+	})
 
-	// An extra variable overrides whatever the inventory says about reaching the host. It also applies to delegated
-	// tasks, which callback.py therefore has to refuse.
-	marked["ansible_connection"] = "local"
 	data, err = json.Marshal(marked)
 	return string(data), err
 }
 
-// arguments returns the arguments of ansible-playbook.
+// arguments returns the launcher and its arguments.
 func arguments(scratch string, w *wanted, isCheck bool) []string {
-	var args []string
-	for _, inventory := range w.inventories() {
-		args = append(args, "--inventory="+path.Join(w.Directory, inventory))
-	}
-
-	// --diff prints nothing here. It makes modules return the contents that callback.py passes on.
-	args = append(args, "--inventory="+scratch+"/inventory.ini", "--limit="+w.Host,
-		"--extra-vars=@"+scratch+"/vars.json", "--diff")
+	// --diff prints nothing here. It makes modules return the contents that the callback passes on.
+	args := []string{scratch + "/launch.py", "--extra-vars=@" + scratch + "/vars.json", "--diff"}
 	if isCheck {
 		args = append(args, "--check")
 	}
@@ -213,30 +275,18 @@ func arguments(scratch string, w *wanted, isCheck bool) []string {
 	return append(args, path.Join(w.Directory, w.Playbook))
 }
 
-// inventories returns the paths of the project's inventories in the tree.
-func (w *wanted) inventories() (names []string) {
-	if w.Inventory != "" {
-		return []string{w.Inventory}
-	}
-
-	config, _ := os.ReadFile(path.Join(w.Directory, resourcetype.AnsibleConfig)) // it is optional
-	for _, name := range resourcetype.AnsibleOption(config, "inventory") {
-		name = path.Clean(name)
-		if _, err := os.Stat(path.Join(w.Directory, name)); err == nil && fs.ValidPath(name) && name != "." {
-			names = append(names, name)
-		}
-	}
-
-	return names
-}
-
 // environment returns the variables for ansible-playbook. They take precedence over the project's ansible.cfg, which
 // was written for a controller.
-func environment(scratch string) []string {
+func environment(scratch string, w *wanted) []string {
+	// Ansible would fall back on a configuration of this machine.
+	config := path.Join(w.Directory, resourcetype.AnsibleConfig)
+	if _, err := os.Stat(config); err != nil {
+		config = scratch + "/empty.cfg"
+	}
+
 	env := []string{
-		"ANSIBLE_CALLBACK_PLUGINS=" + scratch,
+		"ANSIBLE_CONFIG=" + config,
 		"ANSIBLE_STDOUT_CALLBACK=muster",
-		"ANSIBLE_CALLBACKS_ENABLED=muster",
 		"ANSIBLE_STRATEGY=linear",
 		"ANSIBLE_NOCOLOR=1",
 
@@ -252,12 +302,8 @@ func environment(scratch string) []string {
 		"ANSIBLE_KEEP_REMOTE_FILES=0",
 		"ANSIBLE_PIPELINING=1",
 		"ANSIBLE_LOCAL_TEMP=" + scratch + "/local",
-		"ANSIBLE_REMOTE_TMP=" + scratch + "/remote",
-		"ANSIBLE_SYSTEM_TMPDIRS=" + scratchParent,
 
 		// Nobody can answer a prompt, and the password file that ansible.cfg names does not exist here.
-		"ANSIBLE_ASK_PASS=0",
-		"ANSIBLE_BECOME_ASK_PASS=0",
 		"ANSIBLE_ASK_VAULT_PASS=0",
 		"ANSIBLE_VAULT_PASSWORD_FILE=" + scratch + "/no-password",
 		"ANSIBLE_VAULT_IDENTITY_LIST=" + scratch + "/no-password",

@@ -48,8 +48,8 @@ func listFindings(r *record, w *wanted, tasks []task) (findings []finding) {
 		}
 
 		for _, c := range t.effectiveCalls() {
-			// Without a good run to compare with, a task that really ran would look like drift every time.
-			isExpected := w.Observe && (!c.IsCheck || c.onlyTouches())
+			// Without a good run to compare with, a touch would look like drift every time.
+			isExpected := w.Observe && c.onlyTouches()
 			isAsked := w.Observe || w.interval() > 0
 			isCheckedHere := index.leavesToCheck(c) || (isAsked && !index.covers(c))
 			if c.Changed && !isExpected && isCheckedHere {
@@ -112,8 +112,34 @@ func measureCoverage(r *record, w *wanted, ran, checked []task) (c coverage) {
 	return c
 }
 
-// calibrate runs the check that follows a good run. Whatever it would change now, it would always change, so those
-// tasks can never show drift. ran has the tasks of the run.
+// check runs a playbook with --check.
+func (c *Type) check(ctx context.Context, w *wanted) outcome {
+	result, err := c.run(ctx, w, toRecheck)
+	if err != nil {
+		result.failure = err
+	}
+
+	return result
+}
+
+// checkFailures returns the tasks that have failed in a check. If it has ended early, the last finding says why, and
+// has no source.
+func (o outcome) checkFailures() (failures []finding) {
+	for _, t := range o.tasks {
+		if t.Status == statusUnchecked {
+			failures = append(failures, finding{Source: t.Source, Text: t.failure().Error()})
+		}
+	}
+
+	if o.failure != nil {
+		failures = append(failures, finding{Text: "it ended early: " + o.failure.Error()})
+	}
+
+	return failures
+}
+
+// calibrate runs the check that follows a good run. Whatever it would change now, it would always change, and
+// whatever fails now fails only with --check, so those tasks can never show drift. ran has the tasks of the run.
 func (c *Type) calibrate(ctx context.Context, r *record, w *wanted, ran []task) {
 	hasEditedFiles := slices.ContainsFunc(r.Subjects, func(s subject) bool { return s.Fingerprint != "" })
 	if w.interval() == 0 && !hasEditedFiles {
@@ -121,18 +147,9 @@ func (c *Type) calibrate(ctx context.Context, r *record, w *wanted, ran []task) 
 		return
 	}
 
-	result, err := c.run(ctx, w, true)
-	if err != nil {
-		result.failure = err
-	}
-
-	// A task with check_mode: false has just rewritten its file, and will do so in every check.
-	for _, t := range result.tasks {
-		for _, c := range t.effectiveCalls() {
-			if !c.IsCheck && c.Changed && c.Path != "" && !c.onlyTouches() {
-				r.Subjects = slices.DeleteFunc(r.Subjects, func(s subject) bool { return s.Name == c.Path })
-			}
-		}
+	result := c.check(ctx, w)
+	for _, f := range result.checkFailures() {
+		r.Uncheckable = append(r.Uncheckable, f.Source)
 	}
 
 	for _, f := range listFindings(r, w, result.tasks) {
@@ -146,7 +163,7 @@ func (c *Type) calibrate(ctx context.Context, r *record, w *wanted, ran []task) 
 // observe makes the result of a check the basis of a playbook that only observes. Paths without a difference are
 // watched, and everything that the check would change is drift.
 func (c *Type) observe(ctx context.Context, r *record, w *wanted, result outcome) error {
-	if err := c.recordSubjects(ctx, r, w, result.tasks); err != nil {
+	if err := c.recordSubjects(ctx, r, w, result.tasks, nil); err != nil {
 		return err
 	}
 
@@ -160,8 +177,10 @@ func (c *Type) recordCheck(ctx context.Context, r *record, w *wanted, result out
 	findings := listFindings(r, w, result.tasks)
 	r.Findings = findings[:min(len(findings), maxFindings)]
 	r.Failure = ""
-	if result.failure != nil {
-		r.Failure = w.secrets.MaskText(result.failure.Error())
+	for _, f := range slices.Backward(result.checkFailures()) {
+		if !slices.Contains(r.Uncheckable, f.Source) {
+			r.Failure = w.secrets.MaskText(f.Text)
+		}
 	}
 
 	r.Checked = time.Now()
@@ -195,11 +214,7 @@ func (c *Type) recheck(ctx context.Context, old *record, w *wanted) error {
 		}
 	}
 
-	result, err := c.run(ctx, w, true)
-	if err != nil {
-		result.failure = err
-	}
-
+	result := c.check(ctx, w)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()

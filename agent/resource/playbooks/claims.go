@@ -14,7 +14,8 @@ type claimKey struct{ kind, name string }
 // claim is what one or more tasks say about a path, package or service.
 type claim struct {
 	claimKey
-	task string // label of the task to name in a report
+	task     string   // label of the task to name in a report
+	taskKeys []string // of all its tasks
 
 	isAbsent    bool // the last task removes it
 	wasPresent  bool // some task creates it
@@ -115,6 +116,7 @@ func (cl *claim) merge(later claim) {
 		cl.attributes = nil
 	}
 
+	cl.taskKeys = append(cl.taskKeys, later.taskKeys...)
 	cl.isAbsent = later.isAbsent
 	cl.wasPresent = cl.wasPresent || !later.isAbsent
 	cl.wouldChange = cl.wouldChange || later.wouldChange
@@ -146,6 +148,7 @@ func collectClaims(tasks []task) (all []*claim) {
 
 				// A handler such as "restart nginx" says less about a service than the task that starts it.
 				cl.task = t.label()
+				cl.taskKeys = t.Keys
 				if t.IsHandler {
 					cl.task = cmp.Or(byKey[cl.claimKey].task, cl.task)
 				}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/atomicfile"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
@@ -48,11 +47,7 @@ func (c comparison) digest() string { return digestOfBytes([]byte(summarize(c.di
 
 // compareSubjects compares the watched paths, packages and services with the machine. It starts no Ansible.
 func (c *Type) compareSubjects(ctx context.Context, r *record, secrets resourcetype.Secrets) (result comparison) {
-	copies := sync.OnceValue(func() (texts map[string]string) {
-		_ = atomicfile.ReadJSON(c.stateFile(r.ID, copiesExtension), &texts) // without them, drift has no diffs
-		return texts
-	})
-
+	copies := sync.OnceValue(func() map[string]string { return c.readCopies(r.ID) })
 	hasRebooted := r.Boot != sys.BootID()
 	for _, s := range r.Subjects {
 		if hasRebooted && isVolatile(s.Name) {
@@ -139,6 +134,10 @@ func (c *Type) describe(
 	}
 
 	found.text = name + ": " + strings.Join(phrases, ", ") + "; " + s.Task
+	if s.IsDormant {
+		found.text += ", which the playbook now skips: restore the path by hand, or waive the drift"
+	}
+
 	return found
 }
 

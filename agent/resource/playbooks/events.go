@@ -16,6 +16,8 @@ const maxEvents = 64 << 20
 const (
 	statusChanged = "changed"
 	statusFailed  = "failed"
+	// statusUnchecked is a failure in a check that has continued, but would have ended a run.
+	statusUnchecked = "unchecked"
 )
 
 // The values of call.Kind. It is empty for a module whose objects the agent cannot watch.
@@ -25,15 +27,22 @@ const (
 	kindService = "service"
 )
 
-// task is a task that has ended, as callback.py reports it.
+// report is what the launcher says about a run.
+type report struct {
+	tasks    []task
+	refusals []string // why this host can't do what a controller would
+	dormant  []string // the keys of the handlers, and of the tasks that their conditions have skipped
+}
+
+// task is a task that has ended.
 type task struct {
 	Name, Role string
-	Source     string // file and line, which identify the task across runs
-	Status     string // ok, changed, skipped, failed, or ignored for a failure with ignore_errors
-	Message    string // why it failed
+	Source     string   // file and line, which identify the task across runs
+	Keys       []string // identify the task and the includes around it, even after an edit of the tree
+	Status     string   // ok, changed, skipped, failed, unchecked, or ignored for a failure with ignore_errors
+	Message    string   // why it failed
 	IsHandler  bool
-	IsProbe    bool // it declares that it only reads, with changed_when: false and check_mode: false
-	IsUnlisted bool // the host is not in the project's inventory
+	IsProbe    bool // it declares that it only reads, with register, changed_when: false and check_mode: false
 
 	HidesChanges bool // it has changed_when: false, so no check can find its drift
 
@@ -60,32 +69,37 @@ type call struct {
 	Changed, Skipped, Failed bool
 }
 
-// parseEvents reads the tasks from the events that callback.py has written. It ignores an incomplete last event, which
+// parseEvents reads the events that the launcher has written. It ignores an incomplete last event, which
 // a killed run may leave.
-func parseEvents(r io.Reader) (tasks []task, err error) {
+func parseEvents(r io.Reader) (events report, err error) {
 	limited := &io.LimitedReader{R: r, N: maxEvents}
 	decoder := json.NewDecoder(limited)
 	var calls []call
 	for {
 		var event struct {
-			Call *call
-			Task *task
+			Call             *call
+			Task             *task
+			Refusal, Dormant string
 		}
 
 		err := decoder.Decode(&event)
 		switch {
 		case limited.N == 0:
-			return nil, fmt.Errorf("its tasks reported more than %d MiB", maxEvents>>20)
+			return report{}, fmt.Errorf("its tasks reported more than %d MiB", maxEvents>>20)
 		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-			return tasks, nil
+			return events, nil
 		case err != nil:
-			return nil, fmt.Errorf("read the report of its tasks: %w", err)
+			return report{}, fmt.Errorf("read the report of its tasks: %w", err)
+		case event.Refusal != "":
+			events.refusals = append(events.refusals, event.Refusal)
+		case event.Dormant != "":
+			events.dormant = append(events.dormant, event.Dormant)
 		case event.Call != nil:
 			calls = append(calls, *event.Call)
 		case event.Task != nil:
 			event.Task.setCalls(calls)
 			calls = nil
-			tasks = append(tasks, *event.Task)
+			events.tasks = append(events.tasks, *event.Task)
 		}
 	}
 }
@@ -110,6 +124,11 @@ func (t task) label() string {
 	}
 
 	return fmt.Sprintf("role %.100s, task %.100q", t.Role, t.Name)
+}
+
+// failure describes a task that has failed.
+func (t task) failure() error {
+	return fmt.Errorf("%s (%s) failed: %s", t.label(), t.Source, t.Message)
 }
 
 // title names a task in a list, as Ansible's output does.

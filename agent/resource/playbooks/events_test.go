@@ -16,13 +16,15 @@ func TestDiffMasksWhatReplacesASecret(t *testing.T) {
 
 func FuzzParseEvents(f *testing.F) {
 	f.Add(`{"call": {"kind": "path", "path": "/a", "module": "copy", "changed": true}}
+		{"refusal": "a"} {"dormant": "b"}
 		{"call": {"kind": "service", "names": []}} {"task": {"name": "a", "status": "changed"}} {"task"`)
 	f.Fuzz(func(t *testing.T, events string) {
-		tasks, err := parseEvents(strings.NewReader(events))
+		r, err := parseEvents(strings.NewReader(events))
 		if err != nil {
 			return
 		}
 
+		tasks := r.tasks
 		w := &wanted{secrets: resourcetype.Secrets{Texts: []string{"secret"}}}
 		collectClaims(tasks)
 		listFindings(&record{}, w, tasks)

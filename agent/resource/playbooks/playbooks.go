@@ -176,8 +176,14 @@ func (c *Type) Check(ctx context.Context, id string, want json.RawMessage) (d re
 		d.Settle = now.settle
 	}
 
+	const checkFailed = "the run with --check failed: "
 	switch {
 	case len(differences) > 0:
+		// The failure may hide more differences.
+		if r.Failure != "" {
+			differences = slices.Insert(differences, 1, difference{text: fmt.Sprintf("%s%.300s", checkFailed, r.Failure)})
+		}
+
 		d.Add(resourcetype.Differs, false, summarize(differences))
 		d.Subject = differences[0].subject
 		if now.hasStoppedService {
@@ -186,7 +192,7 @@ func (c *Type) Check(ctx context.Context, id string, want json.RawMessage) (d re
 
 		return d, nil
 	case r.Failure != "":
-		return d, wrapError(id, errors.New("the run with --check failed: "+r.Failure))
+		return d, wrapError(id, errors.New(checkFailed+r.Failure))
 	}
 
 	return d, wrapError(id, now.err)
@@ -222,7 +228,8 @@ func (c *Type) apply(ctx context.Context, id string, w *wanted) (d resource.Diff
 		}
 	}
 
-	result, err := c.run(ctx, w, w.Observe)
+	driftedBefore := c.driftedPaths(ctx, &old)
+	result, err := c.run(ctx, w, toApply)
 	if err != nil {
 		return d, err
 	}
@@ -235,20 +242,16 @@ func (c *Type) apply(ctx context.Context, id string, w *wanted) (d resource.Diff
 		}
 	}
 
-	if result.failure != nil && !w.Observe {
+	if result.failure != nil && (!w.Observe || len(result.refusals) > 0) {
 		return d, result.failure
 	}
 
 	r := &record{ID: id, Trees: []string{w.Directory}, Input: w.input, Observes: w.Observe, Ran: time.Now()}
-	if err := c.recordRun(ctx, r, w, result); err != nil {
+	if err := c.recordRun(ctx, r, w, result, c.dormantSubjects(ctx, &old, result.dormant, driftedBefore)); err != nil {
 		return d, err
 	}
 
 	d.Summary = fmt.Sprintf("tasks: %d changed; %s", changed, r.Coverage)
-	if result.tasks[0].IsUnlisted && len(w.Groups) == 0 && len(w.inventories()) > 0 {
-		d.Summary += "\nwarning: the inventory does not list " + w.Host + ", so only plays for all hosts have run"
-	}
-
 	for _, dir := range old.Trees {
 		if dir != w.Directory {
 			err = errors.Join(err, c.removeTree(dir, id))
@@ -259,7 +262,7 @@ func (c *Type) apply(ctx context.Context, id string, w *wanted) (d resource.Diff
 }
 
 // recordRun completes and stores the record of a good run.
-func (c *Type) recordRun(ctx context.Context, r *record, w *wanted, result outcome) error {
+func (c *Type) recordRun(ctx context.Context, r *record, w *wanted, result outcome, dormant []subject) error {
 	if w.Observe {
 		if err := c.observe(ctx, r, w, result); err != nil {
 			return err
@@ -270,7 +273,7 @@ func (c *Type) recordRun(ctx context.Context, r *record, w *wanted, result outco
 			return err
 		}
 
-		if err := c.recordSubjects(ctx, r, w, result.tasks); err != nil {
+		if err := c.recordSubjects(ctx, r, w, result.tasks, dormant); err != nil {
 			return err
 		}
 

@@ -126,29 +126,35 @@ func TestPeriodicCheckCoversOtherModules(t *testing.T) {
 	waitFor(`cannot be checked: playbook site#project: the run with --check failed: role demo, task "Create shop"`)
 }
 
-func TestPlaybookStaysOnItsHost(t *testing.T) {
-	p := newProject(t, `
-- {name: Here, file: {path: "{{ d }}/here", state: touch}, delegate_to: localhost}
-- name: There
-  file: {path: "{{ d }}/there", state: touch}
-  delegate_to: "{{ item }}"
-  loop: "{{ groups.db }}"
-  failed_when: false
-  ignore_errors: true`)
-	p.files["host_vars/db1.yml"] = "ansible_connection: local"
-	p.contains(p.applyFails(), `task "There"`, "it is delegated to db1")
-	p.expectFile("here", "")
-	p.expectFile("there", "missing")
+func TestHostMustBeInTheInventoryAndInAPlay(t *testing.T) {
+	p := newProject(t, `- {file: {path: "{{ d }}/here", state: touch}}`)
 
 	// Ansible would run the group's plays, without its variables.
 	p.attributes["vars"] = map[string]any{"d": p.dir}
 	p.attributes["host"] = "web"
 	p.contains(p.applyFails(), "web is also the name of a group")
 
-	for _, host := range []string{"db1", "unknown"} {
-		p.attributes["host"] = host
-		p.contains(p.applyFails(), "no play matches the host "+host)
-	}
+	p.attributes["host"] = "db1"
+	p.contains(p.applyFails(), "no play matches the host db1")
+
+	// The play for all hosts would run with the defaults.
+	p.files["site.yml"] = "[{hosts: all, gather_facts: false, roles: [demo]}]"
+	p.attributes["host"] = "web1.example.org"
+	p.contains(p.applyFails(), "does not list web1.example.org", "perhaps to web1")
+	p.attributes["inventory"] = nil
+	p.contains(p.applyFails(), "has group_vars/web.yml, but the playbook names no inventory")
+	p.files["ansible.cfg"] = "[defaults]\ninventory = ignored/hosts\n"
+	p.contains(p.applyFails(), "the inventory ignored/hosts is not in the tree")
+	delete(p.files, "ansible.cfg")
+	p.files["deploy/ansible.cfg"] = ""
+	p.files["deploy/site.yml"] = p.files["site.yml"]
+	p.attributes["playbook"] = "deploy/site.yml"
+	p.contains(p.applyFails(), "would not read deploy/ansible.cfg")
+	p.expectFile("here", "missing")
+
+	p.attributes["playbook"] = "site.yml"
+	p.attributes["inventory"] = "hosts"
+	p.attributes["host"] = "web1"
 
 	// Facts are gathered whatever the tags are.
 	p.files["site.yml"] = "[{hosts: all, gather_subset: ['!all', '!min'], roles: [demo]}]"
@@ -175,20 +181,6 @@ func TestRetryRunsTheHandlersThatAFailureSkipped(t *testing.T) {
 	p.apply()
 	p.contains(p.apply(), "0 changed")
 	p.expectFile("handled", "first\nsecond\n")
-}
-
-func TestEncryptedFileNeverOverwritesItsDestination(t *testing.T) {
-	p := newProject(t, "")
-	p.files["secrets/database.yml"] = "$ANSIBLE_VAULT;1.1;AES256\n00"
-	p.write("database.yml", "precious")
-	for _, source := range []string{
-		`template: {src: secrets/database.yml`,
-		`copy: {content: "a: {{ lookup('file', 'secrets/database.yml') }}"`,
-	} {
-		p.files["roles/demo/tasks/main.yml"] = "- " + source + `, dest: "{{ d }}/database.yml"}`
-		p.contains(p.applyFails(), "a file that Ansible Vault has encrypted")
-		p.expectFile("database.yml", "precious")
-	}
 }
 
 func TestVariablesAreDataAndSecretsStayHidden(t *testing.T) {
@@ -259,6 +251,63 @@ func TestObservingPlaybookChangesNothing(t *testing.T) {
 	waitFor("")
 }
 
+func TestCheckContinuesAfterAFailureAndReportsIt(t *testing.T) {
+	p := newProject(t, `
+- {name: First, copy: {content: a, dest: "{{ d }}/first"}}
+- {name: Second, fail: {msg: no license}}
+- {name: Third, copy: {content: a, dest: "{{ d }}/third"}}`)
+	p.attributes["observe"] = true
+	p.apply()
+	p.contains(p.driftOf(p.want()), "/first: missing", `--check failed: role demo, task "Second"`, "/third: missing")
+}
+
+func TestTaskThatFailsOnlyInACheckIsNotChecked(t *testing.T) {
+	p := newProject(t, `
+- {command: "echo [7]", register: list}
+- {name: Parse, copy: {content: "{{ (list.stdout | from_json)[0] }}", dest: "{{ d }}/parsed"}}
+- {name: Parse again, database: {name: "{{ d }}/{{ (list.stdout | from_json)[0] }}"}}
+- {name: Later, database: {name: "{{ d }}/shop"}}
+- {shell: "echo once >>{{ d }}/effects", check_mode: false}
+- include_tasks: "{{ (list.stdout | from_json)[0] }}.yml"`)
+	p.files["library/database.py"] = databaseModule
+	p.files["roles/demo/tasks/7.yml"] = "- debug:"
+	p.apply()
+	p.expectDrift("")
+	p.expectFile("effects", "once\n")
+	p.contains(p.state(), `"periodic":{"count":1,"tasks":["demo : Later"]}`, `"demo : Parse again"`)
+}
+
+func TestPathsOfSkippedTasksStayWatched(t *testing.T) {
+	p := newProject(t, `
+- {copy: {content: a, dest: "{{ d }}/installed"}, register: install, notify: greet}
+- {name: Log in, copy: {content: "a\n", dest: "{{ d }}/login"}, when: install.changed}
+- {file: {path: "{{ d }}/login", mode: "644"}}
+- {include_tasks: seed.yml, when: install.changed}
+- {name: Lock, copy: {content: a, dest: "{{ d }}/lock"}, when: install.changed}
+- {shell: "rm {{ d }}/lock", when: not install.changed}`)
+	p.files["roles/demo/tasks/seed.yml"] = `[{name: Seed, copy: {content: a, dest: "{{ d }}/seed"}}]`
+	p.files["roles/demo/handlers/main.yml"] = `[{name: greet, copy: {content: a, dest: "{{ d }}/greeting"}}]`
+	p.attributes["interval"] = 0
+	p.apply()
+	p.write("login", "edited\n")
+
+	p.files["roles/demo/tasks/main.yml"] = "# Every line moves." + p.files["roles/demo/tasks/main.yml"]
+	p.apply()
+	p.expectDrift(`/login: content differs (+1 −1); role demo, task "Log in", which the playbook now skips: ` +
+		"restore the path by hand, or waive the drift")
+
+	p.write("login", "a\n")
+	p.expectDrift("")
+	p.write("seed", "")
+	p.write("greeting", "")
+	p.contains(p.driftOf(p.want()), "/seed: content differs", "/greeting: content differs")
+
+	p.files["roles/demo/tasks/main.yml"] = "- debug:"
+	delete(p.files, "roles/demo/handlers/main.yml")
+	p.apply()
+	p.expectDrift("")
+}
+
 func TestTimeoutStopsEveryProcessOfARun(t *testing.T) {
 	p := newProject(t, `- shell: "setsid sleep 600 & echo $! >{{ d }}/pid; wait"`)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -288,13 +337,10 @@ func TestTimeoutStopsEveryProcessOfARun(t *testing.T) {
 
 func TestTreeIsPrivateRestoredAndRemoved(t *testing.T) {
 	p := newProject(t, `
-- include_vars: secrets.yml
 - {copy: {content: "{{ greeting }} {{ group_names | join(' ') }}", dest: "{{ d }}/out"}, tags: [a]}
 - {fail: {}, tags: [b]}`)
 	p.files["ansible.cfg"] = "[defaults]\ninventory = ./hosts\ngathering = explicit\n"
 	p.files["old"] = ""
-	p.files["group_vars/all/vault.yml"] = "$ANSIBLE_VAULT;1.1;AES256\n00"
-	p.files["roles/demo/vars/secrets.yml"] = "$ANSIBLE_VAULT;1.1;AES256\n00"
 	p.attributes["playbook"] = nil
 	p.attributes["inventory"] = nil
 	p.attributes["roles"] = []string{"demo"}
@@ -307,7 +353,6 @@ func TestTreeIsPrivateRestoredAndRemoved(t *testing.T) {
 	p.contains(p.applyFails(), `already has "precious"`)
 	p.must(os.Remove(p.dir + "/tree/precious"))
 	p.apply()
-	p.expectFile("tree/group_vars/all/vault.yml", "missing")
 	if info, err := os.Stat(p.dir + "/tree"); err != nil || info.Mode().Perm() != 0o700 {
 		t.Errorf("the tree is not private: %v, %v", info, err)
 	}

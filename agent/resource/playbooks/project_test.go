@@ -54,6 +54,7 @@ type project struct {
 	files      map[string]string // of the tree; content that starts with "-> " is a link
 	attributes map[string]any
 	contents   sync.Map
+	together   int // hosts in the rollout
 }
 
 // newProject returns a project whose playbook runs the role demo with the given tasks.
@@ -70,11 +71,12 @@ func newProject(t *testing.T, tasks string) *project {
 	}
 
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	p := &project{t: t, dir: dir}
+	p := &project{t: t, dir: dir, together: 1}
 	p.files = map[string]string{
 		"site.yml":                  "[{hosts: web, gather_facts: false, roles: [demo]}]",
 		"hosts":                     "[web]\nweb1 ansible_host=192.0.2.1 ansible_connection=ssh\n[db]\ndb1\n",
 		"group_vars/web.yml":        "d: " + dir + "\ngreeting: 'hello {{ groups.db[0] }}'",
+		"group_vars/all/python.yml": "ansible_python_interpreter: /usr/bin/python3",
 		"roles/demo/tasks/main.yml": tasks,
 	}
 
@@ -136,9 +138,6 @@ func (p *project) want() json.RawMessage {
 		entry := resourcetype.TreeEntry{Path: name, Mode: 0o644}
 		if target, isLink := strings.CutPrefix(content, "-> "); isLink {
 			entry.Link = target
-		} else if strings.HasPrefix(content, "$ANSIBLE_VAULT") {
-			entry.Digest = "withheld"
-			entry.Vault = resourcetype.VaultEncrypted
 		} else {
 			entry.Digest = p.store([]byte(content))
 		}
@@ -160,7 +159,7 @@ func (p *project) want() json.RawMessage {
 }
 
 func (p *project) tryApply() (resource.Diff, error) {
-	return resource.Apply(p.t.Context(), p.Type, id, p.want())
+	return resource.Apply(resource.WithConcurrency(p.t.Context(), p.together), p.Type, id, p.want())
 }
 
 // apply runs the playbook, and returns its summary.
@@ -281,7 +280,7 @@ func (p *project) contains(text string, parts ...string) {
 
 // countRuns is a task that adds a line to the file runs whenever Ansible starts, even with --check.
 const countRuns = `
-- {shell: "echo run >>{{ d }}/runs", check_mode: false, changed_when: false}`
+- {shell: "echo run >>{{ d }}/runs", check_mode: false, changed_when: false, register: count}`
 
 func (p *project) runs() int { return strings.Count(p.read("runs"), "\n") }
 

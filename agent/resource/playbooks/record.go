@@ -28,6 +28,8 @@ type record struct {
 	Coverage coverage  `json:"coverage"`
 	// AlwaysChanging has the sources of the tasks that a check would change right after a good run.
 	AlwaysChanging []string `json:"alwaysChanging,omitempty"`
+	// Uncheckable has the sources of the tasks that failed in that check, and "" if it ended early.
+	Uncheckable []string `json:"uncheckable,omitempty"`
 
 	Checked   time.Time `json:"checked,omitzero"`
 	NextCheck time.Time `json:"nextCheck,omitzero"` // zero if there are no periodic checks
@@ -89,7 +91,7 @@ const (
 	// The copies are the masked texts of the watched files, by the digests of their real contents. They are read only to
 	// describe drift.
 	copiesExtension = ".copies"
-	// callback.py keeps the notifications whose handlers have not run yet in this directory.
+	// The callback keeps the notifications whose handlers have not run yet in this directory.
 	notificationsExtension = ".notifications"
 )
 

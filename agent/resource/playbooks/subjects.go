@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/atomicfile"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
@@ -40,6 +41,10 @@ type subject struct {
 	Name string `json:"name"`
 	Task string `json:"task"` // label of the task that named it
 
+	// TaskKeys identify the tasks that have named a path. IsDormant is set if the last run has skipped them.
+	TaskKeys  []string `json:"taskKeys,omitempty"`
+	IsDormant bool     `json:"isDormant,omitempty"`
+
 	// Want is the desired state for the resource Name of Type. Both are empty for a path that must be absent, and
 	// for one that only a check can judge.
 	Type     string          `json:"collection,omitempty"`
@@ -62,8 +67,9 @@ type snapshot struct {
 	copyBytes int
 }
 
-// recordSubjects sets the subjects of r to what the tasks named, and stores the copies of their files.
-func (c *Type) recordSubjects(ctx context.Context, r *record, w *wanted, tasks []task) error {
+// recordSubjects sets the subjects of r to what the tasks named, and stores the copies of their files. The
+// dormant subjects are kept, unless a task has said more about their paths.
+func (c *Type) recordSubjects(ctx context.Context, r *record, w *wanted, tasks []task, dormant []subject) error {
 	s := &snapshot{Type: c, secrets: w.secrets, copies: map[string]string{}}
 	r.Subjects = nil
 	r.Boot = sys.BootID()
@@ -79,11 +85,65 @@ func (c *Type) recordSubjects(ctx context.Context, r *record, w *wanted, tasks [
 		}
 	}
 
+	oldCopies := c.readCopies(r.ID)
+	index := indexSubjects(r)
+	for _, old := range dormant {
+		current, isNamed := index[old.key()]
+		hasOnlyAttributes := current.Type == filesType && current.Digest+current.Fingerprint == ""
+		if isNamed && (old.Digest == "" || !hasOnlyAttributes) {
+			continue
+		}
+
+		r.Subjects = append(r.Subjects, old)
+		if text, ok := oldCopies[old.Digest]; ok {
+			s.copies[old.Digest] = text
+		}
+	}
+
 	if err := c.writeJSON(c.stateFile(r.ID, copiesExtension), s.copies); err != nil {
 		return fmt.Errorf("store what to watch: %w", err)
 	}
 
 	return nil
+}
+
+// driftedPaths returns the set of the watched paths that differ from a record.
+func (c *Type) driftedPaths(ctx context.Context, r *record) map[string]bool {
+	drifted := map[string]bool{}
+	for _, s := range r.Subjects {
+		if s.Kind == kindPath {
+			d, _ := c.checkSubject(ctx, s) // it fails only if ctx has ended
+			drifted[s.Name] = !d.Empty()
+		}
+	}
+
+	return drifted
+}
+
+// dormantSubjects returns the paths of an earlier run whose tasks a new run has skipped, such as those that run only at
+// the first installation. Forgetting them would end their drift without repairing it. driftedBefore is the result of
+// driftedPaths before the new run.
+func (c *Type) dormantSubjects(
+	ctx context.Context, old *record, dormantKeys []string, driftedBefore map[string]bool,
+) (dormant []subject) {
+	drifted := c.driftedPaths(ctx, old)
+	for _, s := range old.Subjects {
+		isSkipped := slices.ContainsFunc(s.TaskKeys, func(key string) bool { return slices.Contains(dormantKeys, key) })
+		isChangedByRun := drifted[s.Name] && !driftedBefore[s.Name]
+		if isSkipped && !isChangedByRun && !isVolatile(s.Name) {
+			s.IsDormant = true
+			s.Fingerprint = "" // a check skips the task too
+			dormant = append(dormant, s)
+		}
+	}
+
+	return dormant
+}
+
+// readCopies returns the masked texts of a playbook's files by their digests. Without them, drift has no diffs.
+func (c *Type) readCopies(id string) (texts map[string]string) {
+	_ = atomicfile.ReadJSON(c.stateFile(id, copiesExtension), &texts)
+	return texts
 }
 
 // subjectOf returns what to watch for a claim. It returns false if the agent's resource types cannot watch it, which
@@ -96,6 +156,7 @@ func (s *snapshot) subjectOf(ctx context.Context, cl *claim) (found subject, ok 
 	case kindService:
 		ok = s.addService(ctx, cl, &found)
 	default:
+		found.TaskKeys = slices.Compact(slices.Sorted(slices.Values(cl.taskKeys)))
 		ok = s.addPath(ctx, cl, &found)
 	}
 

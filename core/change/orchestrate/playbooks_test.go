@@ -59,7 +59,7 @@ func TestPlaybookAndItsTreeAreOneResourceThatRunsWhenEitherChanges(t *testing.T)
 	}
 }
 
-func TestPlanWarnsOfWhatNeedsAController(t *testing.T) {
+func TestPlanFailsWithoutThePlaybookFile(t *testing.T) {
 	t.Parallel()
 	w := coretest.New(t)
 	id := w.App(withPlaybook(`,"observe":true`))
@@ -67,58 +67,6 @@ func TestPlanWarnsOfWhatNeedsAController(t *testing.T) {
 	h := w.Host("h1")
 	if failure := w.DryRun(w.Install(h, "legacy")).Hosts[0].Changes[0].Tasks[0].Error; !strings.Contains(failure, "no playbook site.yml") {
 		t.Errorf("without the playbook's file, the error is %q", failure)
-	}
-
-	w.Do(w.PutTree(id,
-		"site.yml", "- hosts: all\n  roles: [web]\n",
-		"other.yml", "- hosts: all\n  run_once: true\n  roles: [unused]\n",
-		"ansible.cfg", "[defaults]\nvault_password_file = ./keys/open\n",
-		"keys/open", "hunter2",
-		"group_vars/all/vault", "$ANSIBLE_VAULT;1.1;AES256\n00",
-		"roles/unused/tasks/main.yml", "- run_once: true\n",
-		"roles/web/meta/main.yml", "dependencies: [acme.base.common]\n",
-		"roles/web/templates/conf.j2", "{{ hostvars[inventory_hostname].a }}\n{{ hostvars['db1'].b }}\n",
-		"roles/web/tasks/main.yml", "- name: Probe\n  check_mode: no\n  # run_once: true\n  run_once: false\n  delegate_to: db1\n",
-		"collections/ansible_collections/acme/base/roles/common/tasks/main.yml", "- run_once: yes\n  delegate_to: localhost\n",
-	))
-
-	const common = "collections/ansible_collections/acme/base/roles/common/tasks/main.yml"
-	got := strings.Join(w.DryRun(w.Install(h, "legacy")).Hosts[0].Changes[0].Warnings, "\n") + "\n"
-	expectParts(t, got,
-		"run_once will run on every host: "+common+":1\n",
-		"localhost will run on every host: "+common+":2\n",
-		"another host will fail: roles/web/tasks/main.yml:5\n",
-		"no facts of other hosts: roles/web/templates/conf.j2:2\n",
-		"only observes: roles/web/tasks/main.yml:2 (Probe)\n",
-		"pass their variables in vars: group_vars/all/vault\n",
-		"so remove it: keys/open\n")
-}
-
-func TestPlanFindsTasksInBracesAndBehindLinks(t *testing.T) {
-	t.Parallel()
-	w := coretest.New(t)
-	id := w.App(withPlaybook(`,"observe":true`))
-	tree, err := filetree.Read(fstest.MapFS{
-		"site.yml":  {Data: []byte("- hosts: all\n  roles: [web]\n")},
-		"roles/web": {Mode: fs.ModeSymlink, Data: []byte("../vendor/httpd")},
-		"vendor/httpd/tasks/main.yml": {Data: []byte(`- name: Harmless
-  debug: {msg: "uses check_mode: false"}
-  delegate_to: "{{ inventory_hostname }}"
-- {shell: reboot, "check_mode": false, run_once: true}
-- user: {password: "{{ lookup('password', 'credentials/web') }}"}
-`)},
-	}, ".")
-	w.Must(err)
-	w.Do(func(tx *state.Tx) error { return orchestrate.PutTree(tx, w.Org, id, "t", tree) })
-
-	warnings := w.DryRun(w.Install(w.Host("h1"), "legacy")).Hosts[0].Changes[0].Warnings
-	got := strings.Join(warnings, "\n") + "\n"
-	expectParts(t, got,
-		"only observes: vendor/httpd/tasks/main.yml:4\n",
-		"run_once will run on every host: vendor/httpd/tasks/main.yml:4\n",
-		"unless its file is in the tree: vendor/httpd/tasks/main.yml:5\n")
-	if strings.Contains(got, "another host") {
-		t.Errorf("a task that stays on its host has a warning:\n%s", got)
 	}
 }
 

@@ -164,7 +164,7 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 	for i := range c.Tasks {
 		task := o.describeTask(c, &c.Tasks[i])
 		if task.Type == resourcetype.Playbooks {
-			out.Warnings = slices.Concat(out.Warnings, o.describePlaybook(&c.Tasks[i], &task))
+			o.describePlaybook(&c.Tasks[i], &task)
 		}
 
 		out.Tasks = append(out.Tasks, task)

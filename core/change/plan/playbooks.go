@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"encoding/json"
 	"fmt"
 	"maps"
 	"path"
@@ -49,22 +48,21 @@ func mayHavePath(entries []model.TreeEntry, name string) bool {
 	})
 }
 
-// describePlaybook adds to doc what a dry run can say about a playbook's task without running it, and returns the
-// warnings about its tasks and files.
-func (o *HostPlan) describePlaybook(task *model.Task, doc *model.PlanTask) (warnings []string) {
+// describePlaybook adds to doc what a dry run can say about a playbook's task without running it.
+func (o *HostPlan) describePlaybook(task *model.Task, doc *model.PlanTask) {
 	if task.Verb == VerbRelease {
 		doc.Note = "the agent stops watching and removes the tree, but everything that the roles did stays on the host"
-		return nil
+		return
 	}
 
 	sent, after := o.sidesOf(task)
-	tree, _ := after.playbookTree(task)
+	tree := after.playbookTree(task)
 	if task.Verb != VerbApply || task.Content == "" || tree == nil {
-		return nil
+		return
 	}
 
 	var before []model.TreeEntry
-	if old, _ := sent.playbookTree(task); old != nil {
+	if old := sent.playbookTree(task); old != nil {
 		before = old.Entries()
 	}
 
@@ -73,23 +71,21 @@ func (o *HostPlan) describePlaybook(task *model.Task, doc *model.PlanTask) (warn
 	if note != "" {
 		doc.Note = strings.TrimSuffix("tree "+tree.Name+": "+note+"; "+doc.Note, "; ")
 	}
-
-	return o.playbookWarnings(task)
 }
 
-// playbookTree returns the tree and the declaration of a task's playbook, or nil if s is nil or doesn't have it.
-func (s *side) playbookTree(task *model.Task) (*model.Tree, *model.Entry) {
+// playbookTree returns the tree of a task's playbook, or nil if s is nil or doesn't have it.
+func (s *side) playbookTree(task *model.Task) *model.Tree {
 	if s == nil {
-		return nil, nil
+		return nil
 	}
 
 	app := s.app
 	entry := app.Document.Entry(task.Type + "/" + task.Origin.Name)
 	if entry == nil {
-		return nil, nil
+		return nil
 	}
 
-	return app.Document.Tree(entry.PlaybookTree()), entry
+	return app.Document.Tree(entry.PlaybookTree())
 }
 
 // compareTrees returns the diffs of the first files that differ between two versions of a tree, and a note that names
@@ -148,43 +144,4 @@ func (o *HostPlan) treeFileDiff(name string, old, current model.TreeEntry) strin
 
 	*o.Budget -= len(diff)
 	return diff
-}
-
-// playbookWarnings returns the warnings about what a playbook does differently without a controller.
-func (o *HostPlan) playbookWarnings(task *model.Task) (warnings []string) {
-	_, after := o.sidesOf(task)
-	tree, entry := after.playbookTree(task)
-
-	// An attribute that is a template stays empty, and the scan then assumes the widest case. The rendered attributes
-	// must not be used, because they may depend on secrets.
-	_, attributes := entry.Apply()
-	for _, template := range entry.Templates() {
-		attributes[template.Attribute] = nil
-		if template.Attribute == "observe" {
-			attributes["observe"] = true
-		}
-	}
-
-	var playbook resourcetype.Playbook
-	_ = json.Unmarshal(model.ToJSON(attributes), &playbook) // validation has checked the literal values
-
-	type key struct{ manifest, playbook, roles string }
-	scan := key{task.Content, playbook.Playbook, strings.Join(playbook.Roles, ",")}
-	places := state.Cached(o.After, scan, func() map[hazard][]string {
-		read := func(e model.TreeEntry) string {
-			content, _ := state.Content(o.After, o.Host.OrgID, e.Digest)
-			return string(content)
-		}
-
-		return scanProject(tree.Entries(), read, playbook.Playbook, playbook.Roles)
-	})
-
-	for _, h := range hazards() {
-		if len(places[h]) > 0 && (h != ignoresCheckMode || playbook.Observe) {
-			warning := fmt.Sprintf("playbook %s: %s: %s", task.Origin.Name, h, model.FirstNames(places[h], maxTreeDiffs))
-			warnings = append(warnings, model.PlainText(warning))
-		}
-	}
-
-	return warnings
 }

@@ -1,42 +1,25 @@
-"""Reports the tasks of a playbook to Muster's agent, and keeps them on this machine.
+"""Reports the tasks of a playbook to Muster's agent.
 
-The agent loads this file as Ansible's stdout callback, so Ansible refuses to start without it. It appends one line of
-JSON to the file "events" next to it for each call of a module and for the end of each task. events.go reads them.
-
-A callback alone is not enough: it sees no arguments of a task with no_log, and cannot stop a delegated task. So this
-plugin also wraps the run method of every action. Workers inherit the wrapper, because Ansible forks them.
+It is Ansible's stdout callback, and emits an event for each call of a module and for the end of each task. A callback
+sees no arguments of a task with no_log, so this plugin also wraps the run method of every action.
 """
 
 import hashlib
 import json
 import os
 
-from ansible.errors import AnsibleActionFail, AnsibleConnectionFailure
 from ansible.module_utils.parsing.convert_bool import boolean
+from ansible.playbook.block import Block
 from ansible.playbook.handler import Handler
 from ansible.plugins.action import ActionBase
 from ansible.plugins.callback import CallbackBase
-from ansible.utils.multiprocessing import context as multiprocessing_context
 
-SCRATCH = os.path.dirname(os.path.abspath(__file__))
-HOST = os.environ["MUSTER_HOST"]
-LOCAL_NAMES = ("localhost", "127.0.0.1", "::1")
-KNOWN_COLLECTIONS = ("ansible.builtin.", "ansible.legacy.", "community.general.")
+from muster_run import HOST, JOB, SCRATCH, ancestors_of, emit, hides_changes, is_probe, module_of, source_of, tasks_in
+
 FILE_MODULES = ("assemble", "blockinfile", "copy", "file", "get_url", "ini_file", "lineinfile", "replace", "template")
 PACKAGE_MODULES = ("apk", "apt", "dnf", "dnf5", "package", "pacman", "yum", "zypper")
 SERVICE_MODULES = ("service", "systemd", "systemd_service", "sysvinit")
 MAX_TEXT = 256 * 1024
-STAND_IN = b"# Muster sends no encrypted files to hosts."  # see syncEntry in tree.go
-
-
-def emit(event):
-    with open(os.path.join(SCRATCH, "events"), "a") as events:
-        events.write(json.dumps(event, default=str) + "\n")
-
-
-def module_of(task):
-    name = str(getattr(task, "resolved_action", None) or task.action)
-    return name.rsplit(".", 1)[-1] if name.startswith(KNOWN_COLLECTIONS) else name
 
 
 def first(values, *keys):
@@ -128,15 +111,10 @@ def describe_call(task, args, result):
     return {"call": call}
 
 
-def refusal_of(task, variables):
-    """Returns why a task must not run, or None. The local connection would run the task of any host on this machine."""
-    if variables.get("inventory_hostname") != HOST or HOST not in variables.get("groups", {}).get(HOST, [HOST]):
-        return "%s is also the name of a group, whose plays would run here: set host" % HOST
-
-    if task.delegate_to and task.delegate_to not in LOCAL_NAMES + (HOST,):
-        return "it is delegated to %s, but a playbook stays on its host" % task.delegate_to
-
-    return None
+def key_of(task):
+    """Identifies a task across edits of the tree, which change its line."""
+    declared = getattr(task, "_ds", None) or {}  # task.name may have been rendered
+    return "%s|%s" % (source_of(task).rpartition(":")[0], declared.get("name") or task.action)
 
 
 class Notifications:
@@ -147,7 +125,7 @@ class Notifications:
     """
 
     def __init__(self):
-        self.directory = os.environ.get("MUSTER_NOTIFICATIONS")  # a check has none
+        self.directory = JOB["notifications"]  # a check has none
         self.current = os.path.join(SCRATCH, "notifications")  # from this run, which workers cannot keep in memory
         self.lost = set(os.listdir(self.directory)) if self.directory and os.path.isdir(self.directory) else set()
 
@@ -174,22 +152,8 @@ class Notifications:
             os.remove(os.path.join(self.current, key))
 
 
-def guard_transfers():
-    """Keeps tasks from overwriting a file with the stand-in of an encrypted file."""
-    original_transfer = ActionBase._transfer_file
-
-    def transfer(action, local_path, remote_path):
-        with open(local_path, "rb") as source:
-            if STAND_IN in source.read(MAX_TEXT):
-                raise AnsibleActionFail("it needs a file that Ansible Vault has encrypted: pass the content in vars")
-
-        return original_transfer(action, local_path, remote_path)
-
-    ActionBase._transfer_file = transfer
-
-
 def wrap_actions(notifications):
-    """Makes every action refuse the tasks of other hosts, and report what it was called with."""
+    """Makes every action report what it was called with."""
     original_init = ActionBase.__init__
     running = []  # actions call other actions, as template calls copy, but only the outermost one is the task
 
@@ -201,11 +165,6 @@ def wrap_actions(notifications):
             task = action._task
             if running:
                 return original_run(task_vars=task_vars)
-
-            # Unlike an ordinary failure, this one cannot be hidden by ignore_errors, failed_when or rescue.
-            refusal = refusal_of(task, task_vars)
-            if refusal:
-                raise AnsibleConnectionFailure(refusal)
 
             arguments = dict(task.args)  # some actions change them
             running.append(action)
@@ -234,6 +193,11 @@ def failure_message(result):
     return ": ".join(str(part).strip() for part in parts if part)[:2000]
 
 
+def task_of(result):
+    # Ansible 2.19 made the attributes of a result public.
+    return getattr(result, "task", None) or result._task
+
+
 class CallbackModule(CallbackBase):
     CALLBACK_VERSION = 2.0
     CALLBACK_TYPE = "stdout"
@@ -241,31 +205,33 @@ class CallbackModule(CallbackBase):
 
     def __init__(self, *args, **kwargs):
         super().__init__(*args, **kwargs)
-        if multiprocessing_context.get_start_method() != "fork":
-            raise SystemExit("Muster does not support this version of Ansible, because it does not fork its workers")
-
         self.notifications = Notifications()
         self.handlers_ran = False
         wrap_actions(self.notifications)
-        guard_transfers()
 
     def end_task(self, result, status, message=""):
-        # Ansible 2.19 made these attributes public.
-        task = getattr(result, "task", None) or result._task
+        task = task_of(result)
         host = getattr(result, "host", None) or result._host
-        hides_changes = task.changed_when in (False, [False])
+        if host.name != HOST and status != "failed":  # a play for localhost only asserts
+            return
+
+        includes = [parent for parent in ancestors_of(task) if not isinstance(parent, Block)]
         self.handlers_ran = isinstance(task, Handler) and status != "failed"
         emit({"task": {
             "name": str(task.name or task.action),
             "role": task._role.get_name() if task._role else "",
-            "source": str(task.get_path()).replace(os.getcwd() + "/", ""),
+            "source": source_of(task),
+            "keys": [key_of(member) for member in [task] + includes],
             "status": status,
             "message": message,
             "isHandler": isinstance(task, Handler),
-            "isProbe": hides_changes and task.check_mode is False,
-            "hidesChanges": hides_changes,
-            "isUnlisted": str(host.vars.get("inventory_file")).startswith(SCRATCH),
+            "isProbe": is_probe(task),
+            "hidesChanges": hides_changes(task),
         }})
+
+    def v2_playbook_on_play_start(self, play):
+        for handler in tasks_in(play.handlers):
+            emit({"dormant": key_of(handler)})
 
     def v2_playbook_on_task_start(self, task, is_conditional):
         if self.handlers_ran:
@@ -275,11 +241,16 @@ class CallbackModule(CallbackBase):
         self.end_task(result, "changed" if result.is_changed() else "ok")
 
     def v2_runner_on_skipped(self, result):
+        emit({"dormant": key_of(task_of(result))})
         self.end_task(result, "skipped")
 
     def v2_runner_on_failed(self, result, ignore_errors=False):
         values = getattr(result, "result", None) or result._result
-        self.end_task(result, "ignored" if ignore_errors else "failed", failure_message(values))
+        status = "failed"
+        if ignore_errors:
+            status = "unchecked" if task_of(result).vars.get("muster_must_succeed") else "ignored"
+
+        self.end_task(result, status, failure_message(values))
 
     def v2_runner_on_unreachable(self, result):
         self.v2_runner_on_failed(result)

@@ -1,0 +1,249 @@
+"""Looks at every task that a playbook may run on this host, before the first one starts.
+
+It uses Ansible's own objects and variables. Where a condition or the name of a file depends on the result of a task, it
+assumes every possibility.
+"""
+
+import inspect
+import json
+import os
+import subprocess
+import sys
+
+from ansible.errors import AnsibleError
+from ansible.parsing.utils.yaml import from_yaml
+from ansible.playbook import Playbook
+from ansible.playbook.block import Block
+from ansible.playbook.helpers import load_list_of_blocks
+
+from muster_jinja import UNKNOWN, Scope, as_list, condition_as_code, is_code, leaves_of, trust
+from muster_rules import (CONTROLLER_MODULES, find_files, groups_of, iterations, loop_variable, may_match, new_groups,
+                          read_files, source_files)
+from muster_run import HOST, Refusal, ancestors_of, is_controller_only, module_of, source_of, tasks_in
+from muster_vault import MissingSecret
+
+# No playbook changes these facts. They select the tasks for this host's system.
+STABLE_FACTS = ("ansible_architecture", "ansible_distribution*", "ansible_os_family", "ansible_system",
+                "ansible_pkg_mgr", "ansible_service_mgr")
+
+# Scope takes this for a fact that it doesn't have yet.
+UNKNOWN_ITEM = trust("{{ ansible_unknown_item }}")
+
+
+def gather_stable_facts():
+    arguments = {"gather_subset": ["!all", "!min", "distribution", "platform", "pkg_mgr", "service_mgr"],
+                 "filter": STABLE_FACTS, "_ansible_no_log": True}
+    done = subprocess.run([sys.executable, "-m", "ansible.modules.setup"], capture_output=True, check=False, cwd="/",
+                          input=json.dumps({"ANSIBLE_MODULE_ARGS": arguments}).encode())
+    return json.loads(done.stdout)["ansible_facts"] if done.returncode == 0 else {}
+
+
+class Preflight:
+    def __init__(self, loader, rules):
+        self.loader = loader
+        self.rules = rules
+        self.inventory = rules.inventory
+        self.variable_manager = rules.variable_manager
+        self.host = self.inventory.get_host(HOST)
+        self.future = {}  # see Scope
+        self.notified = set()
+        self.possible_groups = set()  # patterns for the groups that a group_by may add this host to
+        self.refusals = {}  # the first place of each reason
+
+    def run(self, path):
+        """Returns the reasons to refuse a playbook."""
+        self.variable_manager.set_host_facts(HOST, gather_stable_facts())
+        playbook = Playbook.load(path, variable_manager=self.variable_manager, loader=self.loader)
+        for play in playbook.get_plays():
+            self.loader.set_basedir(play._included_path or playbook._basedir)
+            self.attempt(play, self.check_play, play)
+
+        return [place + ": " + reason for reason, place in self.refusals.items()]
+
+    def attempt(self, subject, check, *arguments):
+        try:
+            check(*arguments)
+        except (Refusal, AnsibleError) as refusal:
+            self.refusals.setdefault(str(refusal).partition("\n")[0], source_of(subject))
+
+    def scope_of(self, play, task, host):
+        variables = self.variable_manager.get_vars(play=play, host=host, task=task)
+        variables["ansible_search_path"] = (task.get_search_path() if task else []) + [self.loader.get_basedir()]
+        return Scope(self.loader, variables, self.future, has_facts=False)
+
+    def check_play(self, play):
+        scope = self.scope_of(play, None, None)
+        self.rules.check_code(play, scope, play.hosts)
+        if scope.evaluate(play.hosts) is UNKNOWN:
+            raise Refusal("the play's hosts are unknown: set the variables of %s in vars" % play.hosts)
+
+        play.hosts = [str(pattern) for pattern in leaves_of(scope.evaluate(play.hosts))]
+        if self.host not in self.rules.hosts_of(play) and not may_match(groups_of(play), self.possible_groups):
+            self.walk(play, play.compile() + play.compile_roles_handlers() + play.handlers, self.visit_foreign)
+            return
+
+        for prompt in play.vars_prompt or []:
+            if prompt["name"] not in self.variable_manager.extra_vars:
+                raise Refusal("vars_prompt asks for %s, but nobody can answer: set it in vars" % prompt["name"])
+
+        if scope.pattern(play.strategy).rsplit(".", 1)[-1] not in ("linear", "free", "host_pinned"):
+            raise Refusal("the strategy %s needs a controller: remove it from the play" % play.strategy)
+
+        self.attempt(play, self.rules.check_concurrency, play, "serial", scope.evaluate(play.serial))
+        self.check_variable_files(play, self.scope_of(play, None, self.host))
+        self.walk(play, play.compile(), self.visit)
+
+        # A handler may notify another.
+        handlers = list(tasks_in(play.compile_roles_handlers() + play.handlers))
+        while due := [handler for handler in handlers if self.is_notified(handler)]:
+            handlers = [handler for handler in handlers if all(handler is not other for other in due)]
+            self.walk(play, due, self.visit)
+
+    def check_variable_files(self, play, scope):
+        """Checks vars_files. Ansible skips a file whose name depends on a fact until it has that fact."""
+        self.rules.check_code(play, scope, play.vars_files)
+        for name in leaves_of(play.get_vars_files()):
+            files = find_files(scope.pattern(name), "vars", scope.search_path)
+            if scope.evaluate(name) is UNKNOWN:
+                self.note_variables(files)
+
+    def is_notified(self, handler):
+        names = [str(name) for name in [handler.name] + as_list(handler.listen)]
+        is_unknown = "*" in self.notified or (self.notified and is_code(handler.name))
+        return is_unknown or any(name in self.notified for name in names)
+
+    def walk(self, play, blocks, visit):
+        variables = self.variable_manager.get_vars(play=play)
+        for task in tasks_in(blocks):
+            is_handler = hasattr(task, "listen")
+            if not task.implicit and (is_handler or task.evaluate_tags(play.only_tags, play.skip_tags, variables)):
+                self.attempt(task, visit, play, task)
+
+    def visit(self, play, task):
+        """Checks a task of a play for this host, and notes what it means for later tasks."""
+        module = module_of(task)
+        try:
+            scopes = self.rules.check_task(play, task, self.scope_of(play, task, self.host))
+        finally:
+            self.future.update({name: [] for name in self.rules.assigned if name not in self.future})
+
+        for scope in scopes:
+            for name in as_list(task.notify):
+                self.notified.add("*" if is_code(name) else name.split(" : ")[-1])
+
+            if module == "include_vars":
+                self.note_variables(source_files(task, scope), task.args.get("name"))
+            elif module == "group_by":
+                self.join_groups(new_groups(task, scope))
+
+            self.include(play, task, scope, self.visit)
+
+    def join_groups(self, patterns):
+        for pattern in patterns:
+            if "*" in pattern:
+                self.possible_groups.add(pattern)
+            else:
+                self.inventory.add_host(HOST, self.inventory.add_group(pattern))
+                self.inventory.reconcile_inventory()
+
+    def note_variables(self, files, namespace=None):
+        """Notes the variables that later tasks may get from some files."""
+        for content in read_files(files).values():
+            try:
+                variables = dict(from_yaml(trust(content.decode())))
+            except Exception:  # the file is only one of the possibilities
+                continue
+
+            for name, value in ({namespace: variables} if namespace else variables).items():
+                self.future.setdefault(name, []).append(value)
+                self.rules.assigned.add(name)
+
+    def visit_foreign(self, play, task):
+        """Checks that a task of a play for other hosts has no effect on this one."""
+        module = module_of(task)
+        hosts = self.rules.hosts_of(play)
+        if module == "add_host":
+            raise Refusal("add_host may add this host to other plays: add hosts to the inventory instead")
+
+        # A play for localhost runs here, because its assertions may stop the playbook.
+        if is_controller_only(hosts):
+            scopes = self.rules.check_task(play, task, self.foreign_scope(play, task, hosts[0]), is_own=False)
+            if scopes and module not in CONTROLLER_MODULES:
+                raise Refusal("its play is for localhost, but there is no controller: skip the task with skipTags")
+
+        self.rules.assigned.update(task.args if module == "set_fact" else [], as_list(task.register))
+        if module == "group_by":
+            self.rules.partial_groups.update(new_groups(task, self.scope_of(play, task, None)))
+
+        for host in hosts if task.delegate_to else []:
+            for scope in iterations(task, self.foreign_scope(play, task, host)):
+                target = scope.pattern(task.delegate_to)
+                if (target == HOST or "*" in target) and not scope.is_false(task.when):
+                    raise Refusal("delegate_to in a play for %s may run it on this host: skip the task with skipTags"
+                                  % host.name)
+
+        if hosts and module.startswith("include"):
+            try:
+                for scope in iterations(task, self.foreign_scope(play, task, hosts[0])):
+                    self.include(play, task, scope, self.visit_foreign)
+            except MissingSecret:  # it is for the other hosts
+                pass
+
+    def foreign_scope(self, play, task, host):
+        """Returns the scope of a task on another host. Without its Vault files, only the groups are known."""
+        future = {name: [] for name in self.rules.assigned}
+        try:
+            variables = self.scope_of(play, task, host).variables
+        except MissingSecret:
+            variables = {**self.scope_of(play, task, None).variables, "inventory_hostname": host.name}
+            code = [task._ds, [condition_as_code(condition) for condition in task.when]]
+            names = {reference.name for reference in Scope(self.loader, {}, {}, has_facts=False).references(code)}
+            future.update({name: [] for name in names - {"groups", "inventory_hostname"}})
+
+        return Scope(self.loader, variables, future, has_facts=False)
+
+    def include(self, play, task, scope, visit):
+        """Visits the tasks that a dynamic include may add."""
+        module = module_of(task)
+        outer_includes = [parent.get_path() for parent in ancestors_of(task) if not isinstance(parent, Block)]
+        if module not in ("include", "include_tasks", "include_role") or task.get_path() in outer_includes:
+            return
+
+        parent = task.copy(exclude_parent=True)
+        parent._parent = task._parent
+        if task.loop is not None:
+            name = loop_variable(task)
+            parent.vars = {**parent.vars, name: UNKNOWN_ITEM if name in scope.future else scope.variables[name]}
+
+        if module == "include_role":
+            self.walk(play, self.load_role(play, parent, scope), visit)
+            return
+
+        nearby = scope.with_variable("ansible_search_path", [os.path.dirname(task.get_path())] + scope.search_path)
+        for path in read_files(source_files(task, nearby)):
+            try:
+                blocks = load_list_of_blocks(
+                    self.load_yaml(path) or [], play=play, parent_block=parent.build_parent_block(), role=task._role,
+                    use_handlers=hasattr(task, "listen"), loader=self.loader, variable_manager=self.variable_manager)
+            except Exception:  # a run will report the error if it gets here
+                continue
+
+            self.walk(play, blocks, visit)
+
+    def load_yaml(self, path):
+        if "trusted_as_template" in inspect.signature(self.loader.load_from_file).parameters:  # since Ansible 2.19
+            return self.loader.load_from_file(path, trusted_as_template=True)
+
+        return self.loader.load_from_file(path)
+
+    def load_role(self, play, include, scope):
+        """Returns the blocks that an include_role adds."""
+        include._role_name = scope.evaluate(include._role_name)
+        include._from_files = scope.evaluate(include._from_files)
+        if include._role_name is UNKNOWN or include._from_files is UNKNOWN:
+            return []
+
+        try:
+            return include.get_block_list(play=play, variable_manager=self.variable_manager, loader=self.loader)[0]
+        except Exception:  # a run will report the error if it gets here
+            return []
