@@ -141,6 +141,12 @@ func fullParts() []part {
 			tests:   []selector{lab("./test/machine", "TestSELinux*", "TestARM64*")},
 		},
 		{
+			name:    "ansible",
+			summary: "Ansible repositories, run by Muster and by a controller, which must leave the same machines",
+			setup:   []string{setupLab},
+			tests:   []selector{lab("./test/machine", "TestAnsibleDifferential")},
+		},
+		{
 			name:    "machine",
 			summary: "the server and the agent together on guests",
 			setup:   []string{setupLab},
