@@ -232,7 +232,11 @@ class Launcher(PlaybookCLI):
         return None, None
 
     def _play_prereqs(self):
-        loader, inventory, variable_manager = super()._play_prereqs()
+        try:
+            loader, inventory, variable_manager = super()._play_prereqs()
+        except AnsibleError as error:
+            raise Refusal("%s: the inventory must be static, in INI or YAML" % error) from None
+
         rules = create_rules(inventory, variable_manager)
         skip_foreign_secrets(loader, inventory)
         if JOB["isFirstRun"]:

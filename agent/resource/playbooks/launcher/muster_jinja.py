@@ -107,7 +107,8 @@ def split_access(node):
 def reference_at(node):
     """Returns the reference that a node is, and the nodes in it that may have others. The reference may be None."""
     if isinstance(node, nodes.Call) and is_name(node.node, "lookup", "query", "q") and node.args:
-        return Reference("lookup", node.args), node.args + node.kwargs
+        files = [keyword.value for keyword in node.kwargs if keyword.key == "file"]
+        return Reference("lookup", node.args + files), node.iter_child_nodes(exclude=["node"])
 
     if isinstance(node, (nodes.Include, nodes.Import, nodes.FromImport, nodes.Extends)):
         return Reference("lookup", [nodes.Const("template"), node.template]), [node.template]

@@ -90,6 +90,9 @@ class Preflight:
             raise Refusal("the strategy %s needs a controller: remove it from the play" % play.strategy)
 
         self.attempt(play, self.rules.check_concurrency, play, "serial", scope.evaluate(play.serial))
+        if play.max_fail_percentage is not None and not play.serial:
+            self.attempt(play, self.rules.check_concurrency, play, "max_fail_percentage", 1)
+
         self.check_variable_files(play, self.scope_of(play, None, self.host))
         self.walk(play, play.compile(), self.visit)
 

@@ -14,7 +14,7 @@ from ansible.plugins.loader import lookup_loader
 from ansible.utils.helpers import pct_to_int
 
 import muster_vault
-from muster_jinja import (FILE_LOOKUPS, PURE_LOOKUPS, UNKNOWN, as_list, condition_as_code, group_key, is_code, is_name,
+from muster_jinja import (FILE_LOOKUPS, PURE_LOOKUPS, UNKNOWN, Scope, as_list, condition_as_code, group_key, is_name,
                           leaves_of, trust, without_filters)
 from muster_run import CONTROLLER_NAMES, HOST, JOB, SCRATCH, TREE, Refusal, is_below, module_of
 
@@ -239,7 +239,7 @@ class Rules:
         for iteration in scopes:
             self.check_keywords(play, task, iteration)
             if is_own and (module not in CONTROLLER_MODULES or task.delegate_facts):
-                self.check_target(task, iteration)
+                self.check_target(play, task, iteration)
 
             self.check_code(play, iteration, code)
             if iteration.evaluate(task.args.get("decrypt", True)) not in (False, "no"):
@@ -282,10 +282,14 @@ class Rules:
         if self.runs_once(play, task, scope):
             raise Refusal("run_once needs the play's other hosts: move the task to a play for one host")
 
+        # One host at a time is the only way to keep the others from continuing after a failure.
+        if is_true(scope.evaluate(task.any_errors_fatal)):
+            self.check_concurrency(play, "any_errors_fatal", 1)
+
         if task.throttle:
             self.check_concurrency(play, "throttle", scope.evaluate(task.throttle))
 
-    def check_target(self, task, scope):
+    def check_target(self, play, task, scope):
         """Refuses a task that a controller would run on another machine, or not over SSH."""
         is_controller = HOST in CONTROLLER_NAMES or (self.own_variables or {}).get("ansible_connection") == "local"
         own_names = (HOST, "", "None") + (CONTROLLER_NAMES if is_controller else ())
@@ -293,6 +297,10 @@ class Rules:
         if target not in own_names and not is_omitted(target):
             raise Refusal("delegate_to runs it on %s, but a playbook stays on its host: skip the task with skipTags"
                           % ("another host" if "*" in target else target))
+
+        is_shared_target = task.delegate_to and "inventory_hostname" not in task.delegate_to
+        if is_shared_target and target == HOST and not self.is_alone(play):
+            raise Refusal("delegate_to also runs it here for the play's other hosts: skip the task with skipTags")
 
         connection = scope.pattern(scope.variables.get("ansible_connection") or task.connection).rsplit(".", 1)[-1]
         if connection not in SSH_CONNECTIONS and not (connection == "local" and is_controller):
@@ -347,7 +355,7 @@ class Rules:
         return [host for name, host in self.inventory.hosts.items() if fnmatch.fnmatch(name, pattern)]
 
     def check_hostvars(self, play, scope, keys):
-        """Allows only the plain values that the inventory has for other hosts."""
+        """Allows only the values of other hosts that follow from the inventory alone."""
         hosts = self.hosts_named(play, scope, keys[0]) if keys else list(self.inventory.hosts.values())
         name = scope.pattern_of(keys[1]) if len(keys) > 1 else "*"
         if {host.name for host in hosts} == {HOST}:
@@ -358,12 +366,14 @@ class Rules:
                 raise Refusal("it may read hostvars of %s, which need a Vault file that this host doesn't have: use a "
                               "variable of this host instead" % host.name)
 
-        values = [self.inventory_variables(host).get(name, UNKNOWN) for host in hosts]
-        is_listed = any(value is not UNKNOWN for value in values) or name in ("ansible_host", "ansible_port")
-        is_from_run = name == "ansible_facts" or name in self.assigned
-        if not is_listed or is_from_run or any(is_code(leaf) for leaf in leaves_of(values)):
-            raise Refusal("it reads %s of another host through hostvars, which has only the inventory's plain values: "
-                          "put the value into the inventory" % ("variables" if "*" in name else name))
+        future = {assigned: [] for assigned in self.assigned}
+        scopes = [Scope(scope.loader, self.inventory_variables(host), future, has_facts=False) for host in hosts]
+        values = [other.evaluate(other.variables[name]) for other in scopes if name in other.variables]
+        is_listed = bool(values) or name in ("ansible_host", "ansible_port")
+        if not is_listed or name == "ansible_facts" or name in future or any(value is UNKNOWN for value in values):
+            other = next((host.name for host in hosts if host.name != HOST), None) or scope.pattern_of(keys[0])
+            raise Refusal("it reads %s of %s through hostvars, which has no facts or results of other hosts: put the "
+                          "value into the inventory" % ("variables" if "*" in name else name, other))
 
     def check_lookup(self, play, scope, plugin, terms, seen):
         name = plugin.rsplit(".", 1)[-1]
@@ -374,7 +384,7 @@ class Rules:
 
         if name in FILE_LOOKUPS:
             for term in terms:
-                term = term.partition("file=")[2].split(" ")[0] if name in ("csvfile", "ini") else term
+                term = term.rpartition("file=")[2].split(" ")[0] if name in ("csvfile", "ini") else term
                 files = find_files(term, "templates" if name == "template" else "files", search_path)
                 contents = read_files(files) if name in ("file", "template", "unvault") else {}
                 if name == "template":
