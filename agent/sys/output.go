@@ -45,6 +45,11 @@ func newOutput(c Command) (*output, error) {
 		return nil, fmt.Errorf("make a pipe for the output: %w", err)
 	}
 
+	// Only the owner of a pipe can open it again by a name such as /dev/stderr.
+	if c.As != nil {
+		_ = o.file.Chown(int(c.As.UID), -1) // the inherited descriptor works regardless
+	}
+
 	var to io.Writer = &o.headTail
 	if c.Live != nil {
 		to = io.MultiWriter(to, c.Live)

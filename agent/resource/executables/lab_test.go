@@ -39,6 +39,32 @@ func TestRunAsOtherUser(t *testing.T) {
 	}
 }
 
+func TestOtherUserCanOpenItsOutputsByName(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root to run as another user")
+	}
+
+	m, err := sys.New(sys.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	const script = "echo out >/dev/stdout; echo err >/dev/stderr"
+	c := executables.New(m, executables.Options{})
+	result, err := c.Stream(t.Context(), []string{"sh", "-ec", script}, "nobody", "", &strings.Builder{})
+	if err != nil || result.Stdout != "out\nerr\n" {
+		t.Errorf("Stream = %+v, %v", result, err)
+	}
+
+	out, err := c.Act(t.Context(), "id", resource.Action{
+		Verb: "run",
+		Args: json.RawMessage(`{"argv":["sh","-ec","` + script + `"],"user":"nobody"}`),
+	})
+	if err != nil || out.Stdout != "out\n" || out.Stderr != "err\n" {
+		t.Errorf("Act = %+v, %v", out, err)
+	}
+}
+
 func TestScriptThatCannotStartSaysWhatToDo(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root to mount a file system")
