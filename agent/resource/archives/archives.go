@@ -146,7 +146,8 @@ func (c *Type) listEdits(ctx context.Context, have *manifest) ([]string, error) 
 		}
 
 		if how != "" {
-			edits = append(edits, fmt.Sprintf("%.200s (%s)", strings.TrimPrefix(name, have.Stated.Path+"/"), how))
+			relative := strings.TrimPrefix(name, have.Stated.Path+"/")
+			edits = append(edits, fmt.Sprintf("%.200s (%s)", printableName(relative), how))
 		}
 	}
 

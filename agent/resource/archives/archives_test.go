@@ -187,6 +187,23 @@ func TestZipNamesThatAreNotUTF8AreConverted(t *testing.T) {
 	d.Expect("find opt -type f -printf '%f\\n' | sort", "1 café ß■ 2 été 3 да 4 renamed")
 }
 
+func TestTarNamesThatAreNotUTF8KeepTheirBytes(t *testing.T) {
+	d := start(t)
+	const names = `u=$(printf 'gr\374n'); o=$(printf 'gr\366n'); `
+	d.Sh(names + `mkdir -p v/$u opt/app; echo u > v/$u/$u; echo o > v/$u/$o; ln -s $u/$o v/link; tar cf a v
+		ln -s $o opt/app/link; mkdir expected; tar xf a --strip-components=1 -C expected`)
+	uninstall := d.Install(want("$D/a"))
+	d.Expect("diff -r --no-dereference expected opt/app", "")
+
+	d.Sh(names + "echo edited > opt/app/$u/$o")
+	d.Observes(want("$D/a"), `{"edits":["gr\\xfcn/gr\\xf6n (content)"]}`)
+	d.Apply(want("$D/a"))
+	d.Expect("diff -r --no-dereference expected opt/app", "")
+
+	uninstall(resource.Removed)
+	d.Expect(names+`ls opt/app; test "$(readlink opt/app/link)" = $o`, "link")
+}
+
 func FuzzZipName(f *testing.F) {
 	f.Add("caf\x82", []byte{0x75, 0x70, 9, 0, 1})
 	f.Fuzz(func(t *testing.T, name string, extra []byte) {

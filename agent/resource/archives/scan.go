@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strings"
 	"unicode"
-	"unicode/utf8"
 
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/resourcetype"
@@ -60,10 +59,6 @@ func (c *Type) scan(
 	return s.members, nil
 }
 
-func isPlainText(s string) bool {
-	return utf8.ValidString(s) && !strings.ContainsFunc(s, unicode.IsControl)
-}
-
 // visit validates one archive entry and adds it as a member, unless strip or exclude drops it. It rejects names and
 // links that lead out of the destination, special files, and archives that exceed the limits.
 func (s *scanner) visit(h *tar.Header, content io.Reader) error {
@@ -83,8 +78,8 @@ func (s *scanner) visit(h *tar.Header, content io.Reader) error {
 	// it.
 	case err != nil || relative == "":
 		return err
-	case !isPlainText(relative + "/" + m.Target):
-		return errors.New("its name has control characters, or is not UTF-8: rename or exclude it")
+	case strings.ContainsFunc(relative+"/"+m.Target, unicode.IsControl):
+		return errors.New("its name has control characters: rename or exclude it")
 	case m.Type == fs.ModeIrregular:
 		return errors.New("it is neither a file, a directory nor a link: exclude it")
 	case m.Type == fs.ModeSymlink && !staysInside(relative, m.Target):

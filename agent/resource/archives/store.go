@@ -73,11 +73,14 @@ func (s store) load() (*manifest, error) {
 		return nil, err
 	}
 
+	m.Members = convertNames(m.Members, decodeName)
 	return m, nil
 }
 
 func (s store) save(m *manifest) error {
-	data, err := json.Marshal(m)
+	stored := *m
+	stored.Members = convertNames(m.Members, encodeName)
+	data, err := json.Marshal(stored)
 	if err != nil {
 		return err
 	}
