@@ -137,6 +137,12 @@ func TestRangesFollowTheSchemaOfOSV(t *testing.T) {
 		// These are invalid, but occur in Alpine's records.
 		`"ranges": [{"type": "ECOSYSTEM", "events": [{"introduced": "4"}, {"fixed": "2"}]}]`: "0~a 1",
 		`"ranges": [{"type": "ECOSYSTEM", "events": [{"introduced": "4"}, {"fixed": "0"}]}]`: "",
+
+		// These don't say which versions are safe.
+		`"ranges": [{"type": "ECOSYSTEM", "events": [{"fixed": "2"}]}]`: "0~a 1",
+		`"ranges": [{"type": "ECOSYSTEM", "events": []}]`:               "0~a 1 2 3 4 5",
+		`"ranges": [{"type": "GIT", "events": [{"introduced": "0"}]}]`:  "0~a 1 2 3 4 5",
+		`"versions": []`: "0~a 1 2 3 4 5",
 	} {
 		table := tableOf(t, vulntest.Record("CVE-2024-0002", "", "Debian:12/other"),
 			`{"id": "CVE-2024-0001", "affected": [{"package": {"ecosystem": "Debian:12", "name": "tls"}, `+members+`}]}`)

@@ -114,6 +114,12 @@ func (r *osvRecord) modified() time.Time {
 	return t
 }
 
+// isWithdrawn reports whether the record no longer applies. Some exporters write a zero time instead of omitting it.
+func (r *osvRecord) isWithdrawn() bool {
+	t, err := time.Parse(time.RFC3339, r.Withdrawn)
+	return err == nil && t.Unix() > 0 && t.Before(time.Now())
+}
+
 // maxSummary is the length of a summary in characters.
 const maxSummary = 120
 
@@ -136,7 +142,7 @@ func clean(text string) string {
 func (a *osvAffected) rows(compare func(a, b string) int) (rows []row) {
 	hasRange := false
 	for _, r := range a.Ranges {
-		if r.Type == "ECOSYSTEM" {
+		if r.Type == "ECOSYSTEM" && len(r.Events) > 0 {
 			hasRange = true
 			rows = append(rows, rowsOfEvents(r.Events, compare)...)
 		}
@@ -146,8 +152,12 @@ func (a *osvAffected) rows(compare func(a, b string) int) (rows []row) {
 		return rows
 	}
 
+	// A record that names a package without any versions clears none of them.
 	var versions []string
-	_ = jsonv2.Unmarshal(a.Versions, &versions) // without them, no version is affected
+	if jsonv2.Unmarshal(a.Versions, &versions) != nil || len(versions) == 0 {
+		return []row{{}}
+	}
+
 	for _, version := range versions {
 		rows = append(rows, row{introduced: clean(version), lastAffected: clean(version)})
 	}
@@ -178,7 +188,9 @@ func rowsOfEvents(events []osvEvent, compare func(a, b string) int) (rows []row)
 
 	// Some of Alpine's records take the start of a range from another branch, so that it comes after the fix. Left open,
 	// such a range would never end.
-	if len(events) == 2 && events[0].Fixed != "" && events[1].Introduced != "" {
+	isReversed := len(events) == 2 && events[0].Fixed != "" && events[1].Introduced != ""
+	hasOnlyEnd := len(events) == 1 && events[0].Introduced == ""
+	if isReversed || hasOnlyEnd {
 		events = []osvEvent{{Introduced: "0"}, events[0]}
 	}
 

@@ -121,7 +121,7 @@ func (r *reducer) add(osv *osvRecord) error {
 	}
 
 	cves := osv.cves(id)
-	if osv.Withdrawn != "" || len(cves) == 0 {
+	if osv.isWithdrawn() || len(cves) == 0 {
 		return nil
 	}
 
