@@ -1,7 +1,6 @@
 package vuln
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -114,18 +113,6 @@ const (
 	uncovered            // the distribution's advisories don't apply to it
 )
 
-// unpackagedKernel is the origin of a running kernel that belongs to no package.
-const unpackagedKernel = "no package has the running kernel"
-
-// originOf returns where a package comes from, or "" if it is the distribution's own.
-func originOf(p patch.Package) string {
-	if strings.Contains(p.Version, "~bpo") {
-		return "backports"
-	}
-
-	return p.Origin
-}
-
 // Assess matches a machine's document of sources against the table. digest identifies the document, and read returns
 // it. Results are cached, so read is usually not called.
 func (t *Table) Assess(digest string, read func() patch.Sources) *Assessment {
@@ -154,6 +141,12 @@ func (t *Table) assess(doc patch.Sources) *Assessment {
 		return a
 	}
 
+	doc.OldCode = slices.Clone(doc.OldCode)
+	for i := range doc.OldCode {
+		old := &doc.OldCode[i].Package
+		old.Origin = t.originOf(*old, nil)
+	}
+
 	bySource := t.group(doc)
 	work := 0
 	for source, e := range bySource {
@@ -164,7 +157,10 @@ func (t *Table) assess(doc patch.Sources) *Assessment {
 
 		isRelevant := false
 		for _, m := range e.members {
-			work += len(t.sections[m.subject.name])
+			for _, name := range t.namesOf(m.subject) {
+				work += len(t.sections[name])
+			}
+
 			isRelevant = isRelevant || m.role == uncovered || t.sections[m.subject.name] != ""
 		}
 
@@ -202,7 +198,9 @@ func (t *Table) group(doc patch.Sources) map[string]*exposure {
 	}
 
 	byName := make(map[string]patch.Package, len(doc.Packages))
+	newest := newestVersions(doc.Packages)
 	for _, p := range doc.Packages {
+		p.Origin = t.originOf(p, newest)
 		byName[p.Name] = p
 		e, isKernel := exposureOf(p)
 		e.installed = append(e.installed, p)
@@ -213,9 +211,8 @@ func (t *Table) group(doc patch.Sources) map[string]*exposure {
 
 	if doc.Kernel != nil {
 		p := doc.Kernel.Package
-		if p.Name == "" || originOf(p) != "" {
+		if origin := t.kernelOrigin(p); origin != "" {
 			// A foreign kernel may have any name, so look for the vulnerabilities of the distribution's kernel.
-			origin := cmp.Or(originOf(p), unpackagedKernel)
 			p = patch.Package{Name: t.distribution.kernel, Version: doc.Kernel.Release, Origin: origin}
 		}
 
@@ -254,9 +251,9 @@ func (e *exposure) addRunningKernel(running patch.Package) {
 
 func (e *exposure) addMember(p patch.Package, role role) {
 	m := member{pkg: p, role: role, subject: e.table.subjectOf(p)}
-	if originOf(p) != "" {
+	if p.Origin != "" {
 		m.role = uncovered
-		m.subject = subject{name: m.subject.name, scope: anyVersion}
+		m.subject = subject{name: familyOf(m.subject.name), scope: anyVersion}
 	}
 
 	e.members = append(e.members, m)
@@ -266,7 +263,7 @@ func (e *exposure) addOldCode(old patch.OldCode) {
 	switch current, isInstalled := e.find(old.Package.Name); {
 	case old.Package.Version != "":
 		e.addMember(old.Package, oldVersionOf(old).role)
-	case isInstalled && originOf(current) == "":
+	case isInstalled && current.Origin == "":
 		// The service may lack any fix that the installed version has.
 		m := member{pkg: old.Package, role: possibleOldCode, subject: e.table.subjectOf(current)}
 		m.subject.scope = earlierVersions

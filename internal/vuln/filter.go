@@ -84,19 +84,19 @@ func (f *Filter) matches(t *Table, m *member) iter.Seq[match] {
 	}
 }
 
-// matchesAnywhere returns the filter's CVEs that some release has in a package. The matches name no fix.
-func (f *Filter) matchesAnywhere(name string) []match {
-	found, ok := f.anywhere[name]
+// matchesAnywhere returns the filter's CVEs that some release has in a family of packages, without their fixes.
+func (f *Filter) matchesAnywhere(family string) []match {
+	found, ok := f.anywhere[family]
 	if ok {
 		return found
 	}
 
 	for _, t := range f.tables {
-		if t.sections[name] == "" {
+		if len(t.families[family]) == 0 {
 			continue
 		}
 
-		matches := t.matchesOf(subject{name: name, scope: anyVersion})
+		matches := t.matchesOf(subject{name: family, scope: anyVersion})
 		for _, cve := range f.CVEs {
 			if i, ok := findMatch(matches, cve); ok {
 				found = append(found, match{cve: cve, severity: matches[i].severity})
@@ -104,7 +104,7 @@ func (f *Filter) matchesAnywhere(name string) []match {
 		}
 	}
 
-	f.anywhere[name] = found
+	f.anywhere[family] = found
 	return found
 }
 

@@ -115,7 +115,7 @@ func (a *Assessment) finding(e *exposure, m *member, match match, offers *offers
 	case m.role == uncovered:
 		f.State = NotCovered
 		f.Installed = m.pkg.Version
-		f.Note = originOf(m.pkg)
+		f.Note = m.pkg.Origin
 	case m.role == oldCode || m.role == possibleOldCode:
 		f.State = a.stateOfOldCode(m)
 		if current, ok := e.find(m.pkg.Name); ok {

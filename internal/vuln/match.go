@@ -25,7 +25,7 @@ type scope uint8
 const (
 	thisVersion     scope = iota
 	earlierVersions       // the rows that any earlier version matches, but this one doesn't
-	anyVersion
+	anyVersion            // all rows of all packages in the family that the subject names
 )
 
 // match is a CVE that affects a subject.
@@ -55,6 +55,15 @@ func (t *Table) subjectOf(p patch.Package) subject {
 	s.version = cmp.Or(p.SourceVersion, p.Version)
 	s.ignoresEpoch = t.distribution.isRPM
 	return s
+}
+
+// namesOf returns the packages whose rows a subject is compared with.
+func (t *Table) namesOf(s subject) []string {
+	if s.scope == anyVersion {
+		return t.families[s.name]
+	}
+
+	return []string{s.name}
 }
 
 // compare compares a version of a subject with a version in a row.
@@ -97,7 +106,7 @@ func (t *Table) match(s subject) []match {
 	affecting := map[string][]row{} // by CVE
 	hasFix := map[string]bool{}
 	var notices []string
-	for r := range t.rows(s.name) {
+	for r := range t.rows(t.namesOf(s)...) {
 		if !t.isOfStream(s, r) {
 			continue
 		}

@@ -155,7 +155,7 @@ func (o *Overview) Uncovered() (all []Uncovered) {
 	counts := map[Uncovered]int{}
 	for e, hosts := range o.hosts {
 		if i := slices.IndexFunc(e.members, func(m member) bool { return m.role == uncovered }); i >= 0 {
-			counts[Uncovered{Source: e.source, Origin: originOf(e.members[i].pkg)}] += hosts
+			counts[Uncovered{Source: e.source, Origin: e.members[i].pkg.Origin}] += hosts
 		}
 	}
 

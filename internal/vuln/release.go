@@ -25,6 +25,7 @@ type distribution struct {
 	numbers   int    // how many parts of VERSION_ID identify a release
 	kernel    string // the package whose advisories apply to its usual kernel
 	compare   func(a, b string) int
+	mark      *regexp.Regexp // captures the release that a package's version names; nil if versions never do
 
 	isRPM         bool
 	namesBinaries bool // its advisories name only binary packages, and never source packages
@@ -33,13 +34,22 @@ type distribution struct {
 
 func distributions() []distribution {
 	return []distribution{
-		{id: "debian", ecosystem: "Debian", numbers: 1, kernel: "linux", compare: version.Debian, listsUnfixed: true},
-		{id: "ubuntu", ecosystem: "Ubuntu", numbers: 2, kernel: "linux", compare: version.Debian, listsUnfixed: true},
+		{
+			id: "debian", ecosystem: "Debian", numbers: 1, kernel: "linux", compare: version.Debian,
+			mark: debianMark, listsUnfixed: true,
+		},
+		{
+			id: "ubuntu", ecosystem: "Ubuntu", numbers: 2, kernel: "linux", compare: version.Debian,
+			mark: ubuntuMark, listsUnfixed: true,
+		},
 		{
 			id: "almalinux", ecosystem: "AlmaLinux", numbers: 1, kernel: "kernel", compare: compareRPM,
-			isRPM: true, namesBinaries: true,
+			mark: rpmMark, isRPM: true, namesBinaries: true,
 		},
-		{id: "rocky", ecosystem: "Rocky Linux", numbers: 1, kernel: "kernel", compare: compareRPM, isRPM: true},
+		{
+			id: "rocky", ecosystem: "Rocky Linux", numbers: 1, kernel: "kernel", compare: compareRPM,
+			mark: rpmMark, isRPM: true,
+		},
 		{id: "alpine", ecosystem: "Alpine", numbers: 2, kernel: "linux-lts", compare: compareAPK},
 	}
 }

@@ -66,8 +66,9 @@ type Table struct {
 
 	distribution  distribution
 	records       map[string]record
-	summaries     map[string]string // by CVE
-	sections      map[string]string // the lines of a package's rows, by name
+	summaries     map[string]string   // by CVE
+	sections      map[string]string   // the lines of a package's rows, by name
+	families      map[string][]string // the names of the packages, by familyOf
 	hasOwnRecords bool
 
 	cache cache
@@ -96,6 +97,7 @@ func (t *Table) UnmarshalBinary(data []byte) error {
 	t.records = map[string]record{}
 	t.summaries = map[string]string{}
 	t.sections = map[string]string{}
+	t.families = map[string][]string{}
 	parts := strings.Split("\n"+text, "\n"+packagePrefix)
 	for line := range strings.Lines(parts[0]) {
 		if line != "\n" && !t.addRecord(line) {
@@ -143,6 +145,8 @@ func (t *Table) addSection(text string) error {
 	}
 
 	t.sections[name] = section
+	family := familyOf(name)
+	t.families[family] = append(t.families[family], name)
 	for line := range strings.Lines(section) {
 		if !strings.HasPrefix(line, rowPrefix) {
 			return fmt.Errorf("the table has the invalid line %.80q", line)
@@ -159,12 +163,14 @@ func (t *Table) addSection(text string) error {
 	return nil
 }
 
-// rows yields the rows of a package.
-func (t *Table) rows(name string) iter.Seq[row] {
+// rows yields the rows of some packages.
+func (t *Table) rows(names ...string) iter.Seq[row] {
 	return func(yield func(row) bool) {
-		for line := range strings.Lines(t.sections[name]) {
-			if r, _ := parseRow(line); !yield(r) { // addSection has validated the line
-				return
+		for _, name := range names {
+			for line := range strings.Lines(t.sections[name]) {
+				if r, _ := parseRow(line); !yield(r) { // addSection has validated the line
+					return
+				}
 			}
 		}
 	}

@@ -33,7 +33,7 @@ ALSA-2024:4312. Each finding has one of these states:
   may need a restart   a service runs an old version, and the agent doesn't know which
   reboot needed        the kernel, or a service that carries user sessions, is the old version
   no fix yet           the distribution has not released a fix
-  not covered          the package is a backport or from a third party
+  not covered          the package is a backport, from a third party, or from another release
 
 A host that Muster can't judge is counted as unknown. AlmaLinux, Rocky Linux and Alpine publish only
 fixes, so their other hosts are counted as having no advisory instead of as not affected.`
@@ -86,6 +86,8 @@ func listVulnerabilities(s *session) error {
 	switch {
 	case s.out.IsDocument():
 		return s.out.PrintDocument(model.ToJSON(doc))
+	case len(doc.Items) == 0 && s.out.IsTabular() && len(doc.Unknown)+len(doc.Uncovered) > 0:
+		s.note("No vulnerabilities are known, but not all hosts and packages could be checked.")
 	case len(doc.Items) == 0 && s.out.IsTabular():
 		s.noteEmptyList()
 	default:
