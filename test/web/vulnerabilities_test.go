@@ -23,6 +23,8 @@ func TestVulnerabilityOfFakeMachinesIsFoundAndPatched(t *testing.T) {
 	s.Upload("/advisories/", string(vulntest.Bundle(t, time.Now(),
 		vulntest.Record("CVE-2024-0001", vulntest.Critical+`, "summary": "A flaw in TLS"`, "Debian:13/openssl/3.5.4-1"),
 		vulntest.Record("CVE-2024-0002", "", "Debian:13/curl"))))
+	p.Visit("{O}/vulnerabilities?package=bash")
+	p.See("No known vulnerabilities", "Not all hosts and packages could be checked")
 	p.Visit("{O}/vulnerabilities")
 	p.See("2 hosts checked", "openssl Critical 1 Upgrade CVE-2024-0001", "new1 Production No agent has reported")
 	inspect(p, "vulnerabilities")

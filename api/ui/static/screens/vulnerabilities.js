@@ -99,6 +99,7 @@ function UnknownHosts({ org, report }) {
   if (!report?.unknown.length) return null;
   const columns = [...hostColumns(org), { title: "Reason", value: (row) => sentence(row.reason) }];
   const more = report.unknown.length - maxUnknownShown;
+  const selector = report.id ? "vulns:unknown,uncovered" : "vulns:unknown";
   return html`
     <${Card} title="Unknown" note="These hosts can't be judged, so they may be affected.">
       <${Table}
@@ -107,7 +108,7 @@ function UnknownHosts({ org, report }) {
         columns=${columns}
         rowKey=${rowKey}
       />
-      ${more > 0 && html`<a class="more" href=${hostsURL(org, "vulns:unknown")}>${number(more)} more</a>`}
+      ${more > 0 && html`<a class="more" href=${hostsURL(org, selector)}>${number(more)} more</a>`}
     <//>
   `;
 }
@@ -146,8 +147,10 @@ function Packages({ org }) {
       ? { title: "Summary", class: "muted optional", value: (row) => row.summary }
       : { title: "CVEs", class: "optional", value: (row) => row.cves.join(" "), cell: cveLinks },
   ];
+  const isIncomplete = report?.unknown.length > 0 || report?.uncovered.length > 0;
+  const caveat = isIncomplete ? "Not all hosts and packages could be checked." : undefined;
   const empty = report?.downloaded
-    ? html`<${EmptyState} title="No vulnerabilities found" />`
+    ? html`<${EmptyState} title="No known vulnerabilities" text=${caveat} />`
     : html`
       <${EmptyState}
         title="No advisories"
@@ -202,7 +205,7 @@ function Vulnerability({ org, id }) {
   const counts = report && [
     ["error", report.affected, "affected"],
     ["ok", report.notAffected, "not affected"],
-    ["ok", report.noAdvisory, "with no advisory"],
+    ["none", report.noAdvisory, "with no advisory"],
   ];
   const empty = html`<${EmptyState} title="No host is known to be affected" />`;
   return html`

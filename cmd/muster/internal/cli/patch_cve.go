@@ -101,6 +101,11 @@ func (s *session) checkCVEPatch(outcome error) (lines []string, _ error) {
 		}
 	}
 
+	// A distribution that publishes only fixes may not have fixed the vulnerability yet.
+	if len(remaining) == 0 && doc.NoAdvisory > 0 {
+		return []string{"None of these hosts lacks a published fix for " + doc.ID + " now."}, outcome
+	}
+
 	if len(remaining) == 0 {
 		return []string{"None of these hosts has " + doc.ID + " now."}, outcome
 	}

@@ -94,6 +94,8 @@ func TestVulnerabilitiesAreListedAndPatchNamesTheRemainingHosts(t *testing.T) {
 	e.expectOutput("vuln update --url "+mirror.URL, exitDone, "debian:12 2 2 ", "no advisories for debian:11, so 1 host can't")
 	e.expectOutput("vuln list", exitDone, "tls critical 1 upgrade CVE-2024-0001 ", "Not listed: 1 unfixed")
 	e.expectOutput("vuln list tls --all -o csv", exitDone, "CVE-2024-0002,unrated,2,wait")
+	e.expectOutput("vuln list -l name:h02", exitDone, "No vulnerabilities are known, but not all hosts")
+	e.expectOutput("vuln list -o csv --quiet", exitDone, "1 host can't be judged")
 	e.expectOutput("vuln show CVE-2024-0001", exitDone, "h00 Dev tls 1 2 fix not offered",
 		"1 affected, 1 not affected, 1 unknown (h02: no advisories for debian:11 yet)")
 	e.expectOutput("vuln show CVE-2024-0001 -o csv", exitDone, "h02,Dev,,,,unknown: no advisories")
@@ -107,4 +109,19 @@ func TestVulnerabilitiesAreListedAndPatchNamesTheRemainingHosts(t *testing.T) {
 	errs := e.expectWhile(site.Settle, "patch -l * --cve CVE-2024-0001", exitTasksFailed,
 		"Not fixed:\n  Dev/h00  tls: fix not offered\n  Dev/h02  unknown: no advisories for debian:11 yet\n")
 	t.Log(errs)
+}
+
+func TestPatchDoesNotClearAHostThatOnlyHasNoAdvisory(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1)
+	reportTLS(site, "h00", "12", "2")
+	site.SetOnline("h00", false)
+
+	// A table with only notices doesn't say what is still unfixed.
+	dump := vulntest.Dump(t, vulntest.Record("DSA-1-1", `"aliases": ["CVE-2024-0001"]`, "Debian:12/mail/2"))
+	e.expectOutput("vuln update --from "+e.file("all.zip", string(dump)), exitDone, "debian:12")
+
+	// The command fails only because the offline host hasn't refreshed its updates.
+	e.expectWhile(site.Settle, "patch -l * --cve CVE-2024-0001", exitTasksFailed,
+		"None of these hosts lacks a published fix")
 }
