@@ -1,10 +1,12 @@
 package updates
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,36 +18,35 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
-// staleFile is a deleted program or library that a service runs.
+// staleFile is a deleted program or library that a service runs, or a replaced script.
 type staleFile struct {
 	unit, path string
 	started    time.Time // when the service's oldest process with this file started
 	owners     []string  // the packages that now have the path
+	// isScript means that the file is on a command line, and has changed since the process started. It may also be data.
+	isScript bool
+}
+
+// isInSystemDirectory reports whether only packages install files in the file's place.
+func (f staleFile) isInSystemDirectory() bool {
+	return !strings.HasPrefix(f.path, "/usr/local/") && !strings.HasPrefix(f.path, "/opt/") &&
+		!strings.HasPrefix(f.path, "/srv/")
 }
 
 // isOrphan reports whether the file was probably part of a package, although none has its path now. The package may
 // have been removed, or may have its version in the path.
 func (f staleFile) isOrphan() bool {
-	isPackaged := !strings.HasPrefix(f.path, "/usr/local/") && !strings.HasPrefix(f.path, "/opt/") &&
-		!strings.HasPrefix(f.path, "/srv/")
-	return len(f.owners) == 0 && isPackaged
+	return len(f.owners) == 0 && !f.isScript && f.isInSystemDirectory()
 }
 
 // temporarySuffix matches what dpkg and rpm append to the name of a file while they replace it.
 var temporarySuffix = pattern.Lazy(`(\.dpkg-\w+|;[0-9a-f]{8})$`)
 
-// staleFiles returns the deleted files that services run, without their owners. boot is the time of the boot.
+// staleFiles returns the replaced files that services run, without their owners. boot is the time of the boot.
 func staleFiles(root fs.FS, boot time.Time) (files []staleFile) {
 	positions := map[string]int{}
 	for _, p := range serviceProcesses(root) {
-		maps := readText(root, p.dir+"/maps")
-		if !strings.Contains(maps, "(deleted)") { // this is much faster than the pattern
-			continue
-		}
-
-		for _, m := range deletedCode().FindAllStringSubmatch(maps, -1) {
-			f := staleFile{unit: p.unit, path: temporarySuffix().ReplaceAllString(m[1], ""), started: startOf(root, p.dir, boot)}
-
+		for _, f := range p.staleFiles(root, boot) {
 			// A worker has the code that its parent loaded, so the oldest process counts.
 			if i, ok := positions[f.unit+f.path]; !ok {
 				positions[f.unit+f.path] = len(files)
@@ -53,6 +54,26 @@ func staleFiles(root fs.FS, boot time.Time) (files []staleFile) {
 			} else if f.started.Before(files[i].started) {
 				files[i] = f
 			}
+		}
+	}
+
+	return files
+}
+
+// staleFiles returns the replaced files that one process runs.
+func (p process) staleFiles(root fs.FS, boot time.Time) (files []staleFile) {
+	started := startOf(root, p.dir, boot)
+	maps := readText(root, p.dir+"/maps")
+	if strings.Contains(maps, "(deleted)") { // this is much faster than the pattern
+		for _, m := range deletedCode().FindAllStringSubmatch(maps, -1) {
+			files = append(files, staleFile{unit: p.unit, path: temporarySuffix().ReplaceAllString(m[1], ""), started: started})
+		}
+	}
+
+	// An interpreter closes a script after reading it, so only the command line leads to the file.
+	for _, name := range p.namedFiles(root) {
+		if !strings.Contains(maps, name+"\n") && hasChangedSince(root, name, started) {
+			files = append(files, staleFile{unit: p.unit, path: name, started: started, isScript: true})
 		}
 	}
 
@@ -79,18 +100,27 @@ func startOf(root fs.FS, dir string, boot time.Time) time.Time {
 // libraryVersion matches the end of a library's name that often changes with an upgrade, as in libssl.so.3.0.7.
 var libraryVersion = pattern.Lazy(`(\.so\.\d+)(\.\w+)+$`)
 
-// ownedStaleFiles returns the deleted files that services run, with their owners.
+// otherPath returns a second path by which the file's package may be found.
+func (f staleFile) otherPath() string {
+	if f.isScript {
+		target, _ := filepath.EvalSymlinks(f.path) // the file may have been deleted meanwhile
+		return cmp.Or(target, f.path)
+	}
+
+	// The link with the library's short name belongs to the same package, and outlasts upgrades.
+	return libraryVersion().ReplaceAllString(f.path, "$1")
+}
+
+// ownedStaleFiles returns the replaced files that services run, with their owners.
 func (m *Machine) ownedStaleFiles(ctx context.Context) ([]staleFile, error) {
 	files := staleFiles(os.DirFS("/"), time.Now().Add(-sys.SinceBoot()))
 	if len(files) == 0 {
 		return nil, nil
 	}
 
-	// The link with the library's short name belongs to the same package, and outlasts upgrades.
-	link := func(f staleFile) string { return libraryVersion().ReplaceAllString(f.path, "$1") }
 	var paths []string
 	for _, f := range files {
-		paths = append(paths, f.path, link(f))
+		paths = append(paths, f.path, f.otherPath())
 	}
 
 	slices.Sort(paths)
@@ -100,7 +130,7 @@ func (m *Machine) ownedStaleFiles(ctx context.Context) ([]staleFile, error) {
 	}
 
 	for i, f := range files {
-		files[i].owners = append(ownersOf(f.path), ownersOf(link(f))...)
+		files[i].owners = append(ownersOf(f.path), ownersOf(f.otherPath())...)
 	}
 
 	return files, nil
@@ -153,8 +183,13 @@ func compareOldCode(a, b patch.OldCode) int {
 // versionsOf returns the replaced versions that a stale file may have come from, without their units.
 func (h history) versionsOf(f staleFile, installTimes map[string]time.Time) (all []patch.OldCode) {
 	for _, name := range f.owners {
+		isYounger := f.started.After(installTimes[name])
+		if isYounger && f.isScript { // something other than its package has changed the file
+			continue
+		}
+
 		// A process that started after the last installation has inherited the file from one that has ended.
-		if p, ok := h.versionAt(name, f.started); !ok || f.started.After(installTimes[name]) {
+		if p, ok := h.versionAt(name, f.started); !ok || isYounger {
 			all = append(all, patch.OldCode{Package: patch.Package{Name: name}})
 		} else if !h.isCurrent(p) {
 			all = append(all, patch.OldCode{Package: p})

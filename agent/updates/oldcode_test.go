@@ -2,12 +2,15 @@ package updates
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
 	"time"
 
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
@@ -98,5 +101,72 @@ func TestOldestProcessOfAServiceDatesItsStaleFile(t *testing.T) {
 	got := staleFiles(root, boot)
 	if len(got) != 1 || got[0].path != "/usr/lib/libtls.so" || got[0].started.Sub(boot) != 3*time.Second {
 		t.Errorf("got %+v", got)
+	}
+}
+
+func TestReplacedFileOnTheCommandLineIsOldCode(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	write := func(name, content string) {
+		name = filepath.Join(dir, name)
+		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
+			t.Fatal(err)
+		}
+
+		if err := os.WriteFile(name, []byte(content), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	const modules = "/usr/lib/python3/dist-packages/"
+	for _, name := range []string{
+		"/usr/bin/web", "/usr/share/a.jar", "/usr/share/b.jar", "/opt/web/run.py", "/etc/web.conf", "/usr/bin/mapped",
+		modules + "single.py", modules + "web/__init__.py",
+	} {
+		write(name, "")
+	}
+
+	write("proc/1/cgroup", "0::/system.slice/web.service\n")
+	write("proc/1/maps", "1-2 r-xp 0 08:01 7  /usr/bin/mapped\n")
+	if err := os.Symlink("/opt/web", dir+"/proc/1/cwd"); err != nil {
+		t.Fatal(err)
+	}
+
+	root := os.DirFS(dir)
+	boot := time.Now().Add(-sys.SinceBoot())
+	startAt := func(sinceBoot time.Duration, commandLine string) {
+		write("proc/1/stat", fmt.Sprintf("1 (web) S%s %d 1 1", strings.Repeat(" 0", 18), sinceBoot.Milliseconds()/10))
+		write("proc/1/cmdline", strings.ReplaceAll(commandLine, ",", "\x00")+"\x00")
+	}
+
+	for commandLine, want := range map[string]string{
+		"/usr/bin/python3,/usr/bin/web,-c,/etc/web.conf":  "/usr/bin/web",
+		"/usr/bin/web --daemon":                           "/usr/bin/web",
+		"java,-cp,/usr/share/a.jar:/usr/share/b.jar,Main": "/usr/share/a.jar /usr/share/b.jar",
+		"node,--require=/usr/bin/web":                     "/usr/bin/web",
+		"python3,./run.py":                                "/opt/web/run.py",
+		"python3,-m,single":                               modules + "single.py",
+		"python3,-m,web.server":                           modules + "web/__init__.py",
+		"/usr/bin/mapped,/usr/share,/usr/bin/none":        "",
+	} {
+		startAt(0, commandLine)
+		var got []string
+		for _, f := range staleFiles(root, boot) {
+			got = append(got, f.path)
+		}
+
+		if !slices.Equal(got, strings.Fields(want)) {
+			t.Errorf("%s: the stale files are %q, want %q", commandLine, got, want)
+		}
+
+		// Outside of the distribution's directories, the file may well be the service's data.
+		if units := staleServices(root); (units != nil) != strings.HasPrefix(want, "/usr/") {
+			t.Errorf("%s: the stale services are %q", commandLine, units)
+		}
+
+		startAt(sys.SinceBoot()+time.Second, commandLine)
+		if got := staleFiles(root, boot); got != nil {
+			t.Errorf("%s: after a restart, the stale files are %+v", commandLine, got)
+		}
 	}
 }

@@ -9,7 +9,9 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/pattern"
 	"github.com/muster-hq/muster/internal/resourcetype/version"
 )
@@ -18,17 +20,18 @@ import (
 // files outside these directories.
 var deletedCode = pattern.Lazy(`(?m)^\S+ ..x. \S+ \S+ \d+ +(/(?:usr|lib\w*|s?bin|opt|srv)/.*) \(deleted\)$`)
 
-// staleServices returns the sorted units of systemd whose processes run deleted programs or libraries. root is the root
-// directory.
+// staleServices returns the sorted units of systemd whose processes run replaced programs, libraries or scripts. root is
+// the root directory.
 func staleServices(root fs.FS) (units []string) {
-	for _, p := range serviceProcesses(root) {
-		if !slices.Contains(units, p.unit) && deletedCode().MatchString(readText(root, p.dir+"/maps")) {
-			units = append(units, p.unit)
+	for _, f := range staleFiles(root, time.Now().Add(-sys.SinceBoot())) {
+		// Elsewhere, a changed file on the command line may be the service's own database or log.
+		if !f.isScript || f.isInSystemDirectory() {
+			units = append(units, f.unit)
 		}
 	}
 
 	slices.Sort(units)
-	return units
+	return slices.Compact(units)
 }
 
 // process is a process of a system service.
