@@ -247,6 +247,7 @@ type message struct {
 	presence  *wire.Presence
 	syncState *wire.SyncState
 	sealed    *wire.SealedAnswer
+	claim     *wire.Claim
 }
 
 func (l *FakePublisher) Publish(ctx context.Context, kind wire.Kind, envelope []byte) error {
@@ -274,6 +275,10 @@ func (l *FakePublisher) Publish(ctx context.Context, kind wire.Kind, envelope []
 		}
 	case wire.KindAnswer:
 		err = l.keys.Open(envelope, kind, &m.sealed)
+	case wire.KindClaim:
+		err = l.keys.Open(envelope, kind, &m.claim)
+	case wire.KindExecutionResult:
+		err = l.keys.Open(envelope, kind, &wire.ExecutionResult{})
 	default:
 		err = fmt.Errorf("kind %s", kind)
 	}

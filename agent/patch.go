@@ -46,6 +46,12 @@ type Patcher interface {
 // have killed the command.
 const shutdownGrace = 10 * time.Second
 
+// commandGrace is how long a reboot waits for the commands of users to end.
+const commandGrace = time.Minute
+
+var errCommandRunning = errors.New("the machine was not rebooted: a command is still running on it: " +
+	"try again when the command has ended, or stop it with muster rollout cancel --kill")
+
 func isPatchStep(s wire.Step) bool { return patch.IsVerb(string(s.Verb)) }
 
 func (a *Agent) setPatcher(p Patcher) {
@@ -312,6 +318,16 @@ func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r
 		if args.IfNeeded && note.Why == "" {
 			r.Output = asJSON(resource.Output{Stdout: "no reboot is needed"}, r)
 			return nil
+		}
+
+		// The shutdown would kill a user's command, so none may be running or start from here on.
+		draining, cancel := context.WithTimeout(ctx, min(commandGrace, args.Timeout()/2))
+		resumeCommands, isIdle := a.executions.Drain(draining)
+		cancel()
+		defer resumeCommands()
+
+		if !isIdle {
+			return failUnlessStopping(ctx, r, errCommandRunning)
 		}
 
 		if err = ex.requestReboot(ctx, s, &note); errors.Is(err, errStopping) || errors.Is(err, journal.ErrBroken) {

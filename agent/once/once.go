@@ -67,6 +67,7 @@ type Runner struct {
 	o        Options
 	outcomes outcomes
 	waiting  chan *task
+	slots    chan struct{} // has an element for each running execution
 	messages chan Message
 
 	mu    sync.Mutex
@@ -97,6 +98,7 @@ func New(o Options) *Runner {
 		o:        o,
 		outcomes: outcomes{o.Dir},
 		waiting:  make(chan *task, maxWaiting),
+		slots:    make(chan struct{}, maxConcurrent),
 		messages: make(chan Message, 4*maxConcurrent),
 		tasks:    map[string]*task{},
 	}
@@ -198,7 +200,6 @@ func (r *Runner) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 
-	slots := make(chan struct{}, maxConcurrent)
 	clean := time.NewTicker(time.Hour)
 	defer clean.Stop()
 	for {
@@ -208,13 +209,35 @@ func (r *Runner) Run(ctx context.Context) {
 		case <-clean.C:
 			r.outcomes.deleteOld()
 		case t := <-r.waiting:
-			slots <- struct{}{} // cannot block forever, because all running work ends with ctx
+			r.slots <- struct{}{} // cannot block forever, because all running work and any drain end with ctx
 			wg.Go(func() {
-				defer func() { <-slots }()
+				defer func() { <-r.slots }()
 				r.work(ctx, t)
 			})
 		}
 	}
+}
+
+// Drain waits until no execution is running or ctx ends, and reports whether none is running. No other execution starts
+// until the caller calls resume, which it must do in either case.
+func (r *Runner) Drain(ctx context.Context) (resume func(), isIdle bool) {
+	taken := 0
+	resume = func() {
+		for range taken {
+			<-r.slots
+		}
+	}
+
+	for ; taken < maxConcurrent; taken++ {
+		select {
+		case r.slots <- struct{}{}:
+		case <-ctx.Done():
+			return resume, false
+		}
+	}
+
+	// Right after the agent's start, a command from the earlier agent may not have its slot yet.
+	return resume, len(r.outcomes.running()) == 0
 }
 
 // work carries out an execution and reports its outcome.

@@ -143,6 +143,20 @@ func failsRebootThatLosesAMount(f *farm) {
 	web1.sh("systemctl disable srv.mount; systemctl reset-failed")
 }
 
+func TestRebootSparesARunningCommand(t *testing.T) {
+	r := startNodes(t, 1)
+	r.boot(host)
+	r.enrollHost()
+	r.muster("run", host, "--as", "nobody", "--detach", "--", "sh", "-ec",
+		"echo started >/dev/stderr; touch /tmp/started; until test -e /tmp/stop; do sleep 1; done; touch /tmp/ended")
+	r.waitSh("test -e /tmp/started")
+
+	r.contains(r.muster("reboot", host, "--dry-run"), "a command is running")
+	r.contains(r.musterFails("reboot", host, "--reboot-timeout", "10s", "--yes"), "not rebooted: a command")
+	r.sh("touch /tmp/stop")
+	r.waitSh("test -e /tmp/ended")
+}
+
 func namesInhibitor(f *farm) {
 	f.webs[0].sh("systemd-run systemd-inhibit --why 'nightly backup' sleep 1d")
 	f.webs[0].waitSh("systemd-inhibit --list | grep -q nightly")

@@ -153,7 +153,7 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 		OrderNum:    c.OrderNum,
 		Description: c.Description,
 		Tasks:       []model.PlanTask{},
-		Warnings:    slices.Concat(c.Warnings, tagWarnings(c.Tasks)),
+		Warnings:    slices.Concat(c.Warnings, tagWarnings(c.Tasks), o.rebootWarnings(c.Tasks)),
 		Risk:        describeRisk(c.Tasks),
 	}
 

@@ -56,6 +56,36 @@ func TestOldIndexMakesUpdatesUnknown(t *testing.T) {
 	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(id), ""), "older than 3 days")
 }
 
+func TestPlanOfARebootWarnsOfARunningCommand(t *testing.T) {
+	t.Parallel()
+	s := coretest.NewSite(t, 2)
+	command := executionOn(s, s.Act(waves{}, runTrue), "h01")
+	warnedHosts := func() (names []string) {
+		plan := s.DryRun(func(tx *state.Tx) error {
+			_, _, err := s.Start(tx, waves{}, `"action": "reboot"`)
+			return err
+		})
+
+		for _, host := range plan.Hosts {
+			if len(host.Changes[0].Warnings) > 0 {
+				names = append(names, host.Host)
+			}
+		}
+
+		return names
+	}
+
+	expectGrant(s, command.AgentID, command, "token", true)
+	if got := fmt.Sprint(warnedHosts()); got != "[h01]" {
+		t.Errorf("the plan warns about %s, want h01", got)
+	}
+
+	finish(s, command, "", 1<<20)
+	if got := warnedHosts(); got != nil {
+		t.Errorf("after the command has ended, the plan warns about %s", got)
+	}
+}
+
 func TestHostThatStaysDownStopsTheNextWave(t *testing.T) {
 	t.Parallel()
 	s := coretest.NewSite(t, 2)

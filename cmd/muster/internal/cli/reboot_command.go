@@ -30,7 +30,8 @@ func rebootCommand() command {
 const rebootHelp = `Reboot hosts cleanly through their agents. A host is done when its agent has reconnected and its
 services have started, and the next wave waits for that. A host fails if a service that ran before
 doesn't come back. Muster never repeats a reboot automatically, and doesn't reboot a host that has
-a partly installed package or a shutdown inhibitor.
+a partly installed package or a shutdown inhibitor. If a command of muster run is running, the reboot
+waits up to a minute for it to end, and otherwise fails.
 
 If a host's agent doesn't respond, use muster machine reboot, which goes through the platform
 instead.`
