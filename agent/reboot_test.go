@@ -66,8 +66,8 @@ func TestFakeRebootInterruptsNoCommand(t *testing.T) {
 		s.start()
 		expect := func(commands, reboots int32) {
 			t.Helper()
-			if c, r := programs.started.Load(), patcher.reboots.Load(); c != commands || r != reboots {
-				t.Fatalf("%d commands and %d reboots have started, want %d and %d", c, r, commands, reboots)
+			if got := [2]int32{programs.started.Load(), patcher.reboots.Load()}; got != [2]int32{commands, reboots} {
+				t.Fatalf("%d commands and %d reboots have started, want %d and %d", got[0], got[1], commands, reboots)
 			}
 		}
 

@@ -66,7 +66,8 @@ func (p process) staleFiles(root fs.FS, boot time.Time) (files []staleFile) {
 	maps := readText(root, p.dir+"/maps")
 	if strings.Contains(maps, "(deleted)") { // this is much faster than the pattern
 		for _, m := range deletedCode().FindAllStringSubmatch(maps, -1) {
-			files = append(files, staleFile{unit: p.unit, path: temporarySuffix().ReplaceAllString(m[1], ""), started: started})
+			name := temporarySuffix().ReplaceAllString(m[1], "")
+			files = append(files, staleFile{unit: p.unit, path: name, started: started})
 		}
 	}
 

@@ -20,8 +20,8 @@ import (
 // files outside these directories.
 var deletedCode = pattern.Lazy(`(?m)^\S+ ..x. \S+ \S+ \d+ +(/(?:usr|lib\w*|s?bin|opt|srv)/.*) \(deleted\)$`)
 
-// staleServices returns the sorted units of systemd whose processes run replaced programs, libraries or scripts. root is
-// the root directory.
+// staleServices returns the sorted units of systemd whose processes run replaced programs, libraries or scripts. root
+// is the root directory.
 func staleServices(root fs.FS) (units []string) {
 	for _, f := range staleFiles(root, time.Now().Add(-sys.SinceBoot())) {
 		// Elsewhere, a changed file on the command line may be the service's own database or log.

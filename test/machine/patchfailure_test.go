@@ -144,17 +144,19 @@ func failsRebootThatLosesAMount(f *farm) {
 }
 
 func TestRebootSparesARunningCommand(t *testing.T) {
-	r := startNodes(t, 1)
-	r.boot(host)
-	r.enrollHost()
-	r.muster("run", host, "--as", "nobody", "--detach", "--", "sh", "-ec",
-		"echo started >/dev/stderr; touch /tmp/started; until test -e /tmp/stop; do sleep 1; done; touch /tmp/ended")
-	r.waitSh("test -e /tmp/started")
+	r := start(t)
+	ended := make(chan error, 1)
+	go func() {
+		_, err := r.tryMuster("run", host, "--as", "nobody", "--yes", "--", "sh", "-ec",
+			"echo started >/dev/stderr; touch /tmp/started; until test -e /tmp/stop; do sleep 1; done")
+		ended <- err
+	}()
 
+	r.waitSh("test -e /tmp/started")
 	r.contains(r.muster("reboot", host, "--dry-run"), "a command is running")
 	r.contains(r.musterFails("reboot", host, "--reboot-timeout", "10s", "--yes"), "not rebooted: a command")
 	r.sh("touch /tmp/stop")
-	r.waitSh("test -e /tmp/ended")
+	r.must(<-ended)
 }
 
 func namesInhibitor(f *farm) {
