@@ -143,6 +143,22 @@ func failsRebootThatLosesAMount(f *farm) {
 	web1.sh("systemctl disable srv.mount; systemctl reset-failed")
 }
 
+func TestRebootSparesARunningCommand(t *testing.T) {
+	r := start(t)
+	ended := make(chan error, 1)
+	go func() {
+		_, err := r.tryMuster("run", host, "--as", "nobody", "--yes", "--", "sh", "-ec",
+			"echo started >/dev/stderr; touch /tmp/started; until test -e /tmp/stop; do sleep 1; done")
+		ended <- err
+	}()
+
+	r.waitSh("test -e /tmp/started")
+	r.contains(r.muster("reboot", host, "--dry-run"), "a command is running")
+	r.contains(r.musterFails("reboot", host, "--reboot-timeout", "10s", "--yes"), "not rebooted: a command")
+	r.sh("touch /tmp/stop")
+	r.must(<-ended)
+}
+
 func namesInhibitor(f *farm) {
 	f.webs[0].sh("systemd-run systemd-inhibit --why 'nightly backup' sleep 1d")
 	f.webs[0].waitSh("systemd-inhibit --list | grep -q nightly")
