@@ -25,6 +25,8 @@ type staleFile struct {
 	owners     []string  // the packages that now have the path
 	// isScript means that the file is on a command line, and has changed since the process started. It may also be data.
 	isScript bool
+	// language is set instead of path for an interpreter, which may have imported any module of its language.
+	language string
 }
 
 // isInSystemDirectory reports whether only packages install files in the file's place.
@@ -36,7 +38,7 @@ func (f staleFile) isInSystemDirectory() bool {
 // isOrphan reports whether the file was probably part of a package, although none has its path now. The package may
 // have been removed, or may have its version in the path.
 func (f staleFile) isOrphan() bool {
-	return len(f.owners) == 0 && !f.isScript && f.isInSystemDirectory()
+	return len(f.owners) == 0 && !f.isScript && f.language == "" && f.isInSystemDirectory()
 }
 
 // temporarySuffix matches what dpkg and rpm append to the name of a file while they replace it.
@@ -112,11 +114,13 @@ func (f staleFile) otherPath() string {
 	return libraryVersion().ReplaceAllString(f.path, "$1")
 }
 
-// ownedStaleFiles returns the replaced files that services run, with their owners.
+// ownedStaleFiles returns the replaced files that services run, with their owners, and their interpreters.
 func (m *Machine) ownedStaleFiles(ctx context.Context) ([]staleFile, error) {
-	files := staleFiles(os.DirFS("/"), time.Now().Add(-sys.SinceBoot()))
+	root := os.DirFS("/")
+	boot := time.Now().Add(-sys.SinceBoot())
+	files := staleFiles(root, boot)
 	if len(files) == 0 {
-		return nil, nil
+		return interpreters(root, boot), nil
 	}
 
 	var paths []string
@@ -134,7 +138,7 @@ func (m *Machine) ownedStaleFiles(ctx context.Context) ([]staleFile, error) {
 		files[i].owners = append(ownersOf(f.path), ownersOf(f.otherPath())...)
 	}
 
-	return files, nil
+	return append(files, interpreters(root, boot)...), nil
 }
 
 // AddOldCode adds to doc the replaced versions of packages that services still run, and remembers the versions in doc
@@ -197,6 +201,10 @@ func (h history) versionsOf(f staleFile, installTimes map[string]time.Time) (all
 		}
 	}
 
+	if f.language != "" {
+		return h.replacedModules(f)
+	}
+
 	if !f.isOrphan() {
 		return all
 	}
@@ -217,7 +225,8 @@ func (h history) versionsOf(f staleFile, installTimes map[string]time.Time) (all
 func (m *Machine) StaleUnits(ctx context.Context, packages []string) (units []string, err error) {
 	files, err := m.ownedStaleFiles(ctx)
 	for _, f := range files {
-		if f.isOrphan() || slices.ContainsFunc(f.owners, func(name string) bool { return slices.Contains(packages, name) }) {
+		mayBeFrom := func(name string) bool { return slices.Contains(f.owners, name) || hasModules(name, f.language) }
+		if f.isOrphan() || slices.ContainsFunc(packages, mayBeFrom) {
 			units = append(units, f.unit)
 		}
 	}

@@ -208,8 +208,8 @@ class Rules:
                           % keyword)
 
         if JOB["concurrency"] > limit:
-            raise Refusal("%s allows %d at a time, but this rollout changes %d hosts together: pass --batch %d, or set "
-                          "the environment's waves" % (keyword, limit, JOB["concurrency"], limit))
+            raise Refusal("%s allows %d at a time, but this rollout changes %d hosts together: pass --batch %d"
+                          % (keyword, limit, JOB["concurrency"], limit))
 
     def check_task(self, play, task, scope, is_own=True):
         """Returns the scopes of the iterations that may run. is_own is false in a play for localhost."""
