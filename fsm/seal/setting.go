@@ -22,9 +22,6 @@ import (
 // MaxSetting is the size of the largest value that can be sealed, in bytes.
 const MaxSetting = 64 << 10
 
-// ObjectPrefix starts a sealed value that is a JSON object instead of a string.
-const ObjectPrefix = "\x00object\x00"
-
 // paddingBlock hides the length of a password from the readers of its sealed form. The value and its padding together
 // are a multiple of this many bytes.
 const paddingBlock = 64

@@ -3,7 +3,6 @@ package orchestrate
 import (
 	"encoding/json"
 	"slices"
-	"strings"
 
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -11,7 +10,6 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // SealKeyOf describes an organization's encryption key and the progress of its rotation. The result is empty if the
@@ -90,15 +88,5 @@ func openSealed(tx *state.Tx, o model.Owner, key, text string) (json.RawMessage,
 			key, err, resolve.SecretPath(tx, model.SecretRef{Owner: o, Key: key}))
 	}
 
-	object, isObject := strings.CutPrefix(value, seal.ObjectPrefix)
-	if !isObject {
-		return model.ToJSON(value), nil
-	}
-
-	fields, err := resourcetype.ParseObject([]byte(object))
-	if err != nil {
-		return nil, model.Errorf(model.Invalid, "setting %q: sealed: %v", key, seal.ErrNotSealed)
-	}
-
-	return model.ToJSON(fields), nil
+	return model.ToJSON(value), nil
 }

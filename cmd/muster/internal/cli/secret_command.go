@@ -13,8 +13,6 @@ import (
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/ordered"
-	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/fsm/seal"
 )
 
@@ -101,17 +99,10 @@ reads the value from standard input, without its final newline, and prints the t
 muster.yaml. Nothing is stored on the server.
 
 Only the server can decrypt the result, and only for this KEY on the level that your flags select.
-That level must already exist.
-
-With --yaml, the input is a mapping of variables, such as a decrypted file of Ansible Vault. The
-secret is then an object, which fits the vars of a playbook.`,
+That level must already exist.`,
 				example: `  muster secret seal nginx_key < example.org.key
-  muster secret seal db_password --role db
-  ansible-vault view vault.yml | muster secret seal vault --yaml`,
-				flags: func(f *pflag.FlagSet) {
-					settingLevelFlags(f)
-					f.Bool("yaml", false, "parse the value as a YAML or JSON mapping instead of sealing it as a string")
-				},
+  muster secret seal db_password --role db`,
+				flags: settingLevelFlags,
 			},
 			{
 				use:     "share KEY",
@@ -308,16 +299,6 @@ func sealSetting(s *session) error {
 	value, err := s.readValue()
 	if err != nil {
 		return err
-	}
-
-	if s.on("yaml") {
-		// The parser's error could quote a secret.
-		parsed, err := yamldoc.Decode([]byte(value))
-		if _, isObject := parsed.(*ordered.Object); err != nil || !isObject {
-			return usagef("the input is not a YAML mapping: check its syntax, remove tags, and quote numbers such as 1.10")
-		}
-
-		value = seal.ObjectPrefix + string(model.ToJSON(parsed))
 	}
 
 	text, err := seal.SealSetting(key.Recipient, key.Generation, key.Place, value)
