@@ -27,6 +27,13 @@ func TestTreeIsUploadedAsAnArchive(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	// Pack doesn't look at the entries, so this is an archive such as another client might send.
+	tree.Entries[1].Path = "d/.vault_pass"
+	withPassword, err := tree.Pack()
+	if err != nil {
+		t.Fatal(err)
+	}
+
 	const trees = inAcme + "/applications/site/trees/"
 	for _, c := range []struct {
 		path, archive string
@@ -36,6 +43,7 @@ func TestTreeIsUploadedAsAnArchive(t *testing.T) {
 		{"t/content?dry_run=true", string(archive), 200, "+hello"},
 		{"t/content", string(archive), 200, ""},
 		{"t/content", string(archive[:30]), 400, "not a complete tar"},
+		{"t/content", string(withPassword), 400, "is a password file of Ansible"},
 		{"other/content", "no archive", 404, "has no tree"},
 	} {
 		body, kind := form("file", c.archive)

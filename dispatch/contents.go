@@ -36,7 +36,7 @@ func digestsOf(r state.Reader, c *model.Change) iter.Seq[string] {
 }
 
 // treeContents returns the digests of the files that a playbook's task needs, or nil for other tasks. Its content is
-// the manifest of its tree. The files of Ansible Vault are not included, so no agent can request them.
+// the manifest of its tree.
 func treeContents(r state.Reader, orgID string, t *model.Task) []string {
 	if t.Type != resourcetype.Playbooks || t.Content == "" {
 		return nil

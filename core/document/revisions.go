@@ -289,7 +289,7 @@ func (c *RevisionChanges) contentsOf(app *model.ApplicationRow) map[string]fileC
 		var entries []model.TreeEntry
 		_ = json.Unmarshal(manifest, &entries) // a tree that was never uploaded has no entries
 		for _, entry := range entries {
-			if entry.IsFile() && entry.Vault != resourcetype.VaultPassword {
+			if entry.IsFile() {
 				files["tree/"+tree.Name+"/"+entry.Path] = fileContent{tree.Path + "/" + entry.Path, entry.Digest}
 			}
 		}
@@ -332,7 +332,7 @@ func (c *RevisionChanges) compareContents(object *model.RevisionObject, oldDiges
 		return
 	}
 
-	c.compareTexts(object, old, current)
+	c.compareTexts(object, resourcetype.HideCiphertexts(old), resourcetype.HideCiphertexts(current))
 }
 
 // fields returns what a diff shows of a row in the state r, or nil if row is nil. other is the version with which it is

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/internal/redact"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Actions of a Difference.
@@ -245,7 +246,7 @@ func declaredMemberships(accounts any) (declared []bool) {
 func contentField(f Field, server, local []byte) Field {
 	f.Name += " content"
 	if len(server)+len(local) <= maxDiffed && utf8.Valid(server) && utf8.Valid(local) {
-		return newField(f, string(server), string(local))
+		return newField(f, string(resourcetype.HideCiphertexts(server)), string(resourcetype.HideCiphertexts(local)))
 	}
 
 	return newField(f, len(server), len(local))

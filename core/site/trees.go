@@ -94,12 +94,7 @@ func diffTree(name string, server, local *filetree.Tree) (out []Field) {
 			out = append(out, newField(f, before, after))
 		}
 
-		isEdited := serverEntry.IsFile() && localEntry.IsFile() && serverEntry.Digest != localEntry.Digest
-		switch {
-		case !isEdited:
-		case serverEntry.Vault != "" || localEntry.Vault != "": // plans end up in the logs of CI jobs
-			out = append(out, newField(f, "Vault file", "edited Vault file"))
-		default:
+		if serverEntry.IsFile() && localEntry.IsFile() && serverEntry.Digest != localEntry.Digest {
 			out = append(out, contentField(f, server.Contents[serverEntry.Digest], local.Contents[localEntry.Digest]))
 		}
 	}

@@ -13,17 +13,7 @@ type TreeEntry struct {
 	Mode   fs.FileMode `json:"mode"`             // permissions
 	Digest string      `json:"digest,omitempty"` // digest of a file's content
 	Link   string      `json:"link,omitempty"`   // target of a symbolic link, which stays inside the tree
-	Vault  VaultKind   `json:"vault,omitempty"`  // set for the files of Ansible Vault
 }
-
-// VaultKind marks the files of Ansible Vault. A host that runs a playbook never receives them.
-type VaultKind string
-
-// The kinds of Vault files.
-const (
-	VaultEncrypted VaultKind = "encrypted"
-	VaultPassword  VaultKind = "password"
-)
 
 // IsDir reports whether the entry is a directory.
 func (e TreeEntry) IsDir() bool { return e.Digest == "" && e.Link == "" }
@@ -49,7 +39,7 @@ func ParseManifest(manifest []byte) (entries []TreeEntry, err error) {
 // PlaybookContents returns the digests of the files that a host needs to run a playbook from a tree.
 func PlaybookContents(entries []TreeEntry) (digests []string) {
 	for _, e := range entries {
-		if e.IsFile() && e.Vault == "" {
+		if e.IsFile() {
 			digests = append(digests, e.Digest)
 		}
 	}

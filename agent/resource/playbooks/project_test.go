@@ -136,9 +136,6 @@ func (p *project) want() json.RawMessage {
 		entry := resourcetype.TreeEntry{Path: name, Mode: 0o644}
 		if target, isLink := strings.CutPrefix(content, "-> "); isLink {
 			entry.Link = target
-		} else if strings.HasPrefix(content, "$ANSIBLE_VAULT") {
-			entry.Digest = "withheld"
-			entry.Vault = resourcetype.VaultEncrypted
 		} else {
 			entry.Digest = p.store([]byte(content))
 		}

@@ -11,7 +11,6 @@ import (
 	"os"
 	"path"
 	"slices"
-	"strings"
 
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
@@ -167,10 +166,6 @@ func (c *Type) syncEntry(root *os.Root, e resourcetype.TreeEntry) error {
 		return root.Mkdir(e.Path, e.Mode.Perm())
 	case e.Link != "":
 		return root.Symlink(e.Link, e.Path)
-	case e.Vault == resourcetype.VaultEncrypted && mayBeIncludedVariables(e.Path):
-		return replaceFile(root, e.Path, []byte("{} # Muster sends no encrypted files to hosts.\n"), 0o600)
-	case e.Vault != "":
-		return nil
 	}
 
 	content, err := c.options.Contents(e.Digest)
@@ -190,18 +185,7 @@ func isCurrent(root *os.Root, e resourcetype.TreeEntry, info fs.FileInfo) bool {
 		return target == e.Link
 	}
 
-	return e.Vault == "" && info.Mode() == e.Mode.Perm() && digestOf(root, e.Path) == e.Digest
-}
-
-// mayBeIncludedVariables reports whether vars_files or include_vars may name a file, and would fail without it. An
-// empty mapping then stands in for the encrypted file. callback.py fails a task that would copy this stand-in.
-func mayBeIncludedVariables(name string) bool {
-	isExcluded := func(dir string) bool {
-		return slices.Contains([]string{"files", "templates", "group_vars", "host_vars"}, dir)
-	}
-
-	isYAML := path.Ext(name) == ".yml" || path.Ext(name) == ".yaml"
-	return isYAML && !slices.ContainsFunc(strings.Split(name, "/"), isExcluded)
+	return info.Mode() == e.Mode.Perm() && digestOf(root, e.Path) == e.Digest
 }
 
 // replaceFile writes a file through a temporary name, so that it is never incomplete.

@@ -72,9 +72,6 @@ func TestPlanWarnsOfWhatNeedsAController(t *testing.T) {
 	w.Do(w.PutTree(id,
 		"site.yml", "- hosts: all\n  roles: [web]\n",
 		"other.yml", "- hosts: all\n  run_once: true\n  roles: [unused]\n",
-		"ansible.cfg", "[defaults]\nvault_password_file = ./keys/open\n",
-		"keys/open", "hunter2",
-		"group_vars/all/vault", "$ANSIBLE_VAULT;1.1;AES256\n00",
 		"roles/unused/tasks/main.yml", "- run_once: true\n",
 		"roles/web/meta/main.yml", "dependencies: [acme.base.common]\n",
 		"roles/web/templates/conf.j2", "{{ hostvars[inventory_hostname].a }}\n{{ hostvars['db1'].b }}\n",
@@ -89,9 +86,7 @@ func TestPlanWarnsOfWhatNeedsAController(t *testing.T) {
 		"localhost will run on every host: "+common+":2\n",
 		"another host will fail: roles/web/tasks/main.yml:5\n",
 		"no facts of other hosts: roles/web/templates/conf.j2:2\n",
-		"only observes: roles/web/tasks/main.yml:2 (Probe)\n",
-		"pass their variables in vars: group_vars/all/vault\n",
-		"so remove it: keys/open\n")
+		"only observes: roles/web/tasks/main.yml:2 (Probe)\n")
 }
 
 func TestPlanFindsTasksInBracesAndBehindLinks(t *testing.T) {

@@ -13,7 +13,8 @@ import (
 
 // PutTree replaces the contents of one of an application's trees. A tree is a directory that is uploaded as a whole.
 // Each file is stored by digest, and a manifest lists the entries. It can fail with a NotFound or TooLarge error, an
-// Invalid error for a broken template or a path that the application already has, or a Conflict error if it is locked.
+// Invalid error for a broken template, a password file or a path that the application already has, or a Conflict error
+// if it is locked.
 func PutTree(tx *state.Tx, orgID, appID, name string, tree *filetree.Tree) error {
 	app, err := editApplication(tx, orgID, appID)
 	if err != nil {
@@ -22,6 +23,12 @@ func PutTree(tx *state.Tx, orgID, appID, name string, tree *filetree.Tree) error
 
 	if err := CheckHasTree(app, name); err != nil {
 		return err
+	}
+
+	// Muster's own client omits these files. Others must learn that they have sent a password.
+	if len(tree.Passwords) > 0 {
+		return model.Errorf(model.Invalid, "%q is a password file of Ansible, which everyone who can see the application "+
+			"could read: remove it from the tree %s", tree.Passwords[0], name)
 	}
 
 	manifest := model.ToJSON(tree.Entries)

@@ -123,13 +123,9 @@ func (o *HostPlan) compareTrees(before, after []model.TreeEntry) (diffs, note st
 	return diffs, "changed " + model.FirstNames(changed, maxTreeDiffs)
 }
 
-// treeFileDiff returns the diff of one file of a tree, or "" if it is too large or belongs to Ansible Vault. All hosts
-// of a dry run share the work of computing it.
+// treeFileDiff returns the diff of one file of a tree, or "" if it is too large. All hosts of a dry run share the work
+// of computing it.
 func (o *HostPlan) treeFileDiff(name string, old, current model.TreeEntry) string {
-	if old.Vault != "" || current.Vault != "" {
-		return ""
-	}
-
 	type key struct{ name, old, current string }
 	diff := state.Cached(o.After, key{name, old.Digest, current.Digest}, func() string {
 		from, _ := state.Content(o.After, o.Host.OrgID, old.Digest)
@@ -138,6 +134,8 @@ func (o *HostPlan) treeFileDiff(name string, old, current model.TreeEntry) strin
 			return ""
 		}
 
+		from = resourcetype.HideCiphertexts(from)
+		to = resourcetype.HideCiphertexts(to)
 		budget := maxFileDiff
 		diff, _ := (&HostPlan{Budget: &budget}).unifiedDiff(name, from, to, old.IsFile(), current.IsFile())
 		return diff

@@ -9,7 +9,6 @@ import (
 	"unicode"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // hazard is something in an Ansible project that behaves differently when each host runs the playbook by itself. Its
@@ -64,10 +63,6 @@ func scanProject(
 	for _, e := range entries {
 		role, isExample := roleOf(e.Path, roleDirs)
 		switch {
-		case e.Vault == resourcetype.VaultEncrypted:
-			s.add(hasEncryptedFile, e.Path)
-		case e.Vault == resourcetype.VaultPassword:
-			s.add(hasPasswordFile, e.Path)
 		case e.Link != "" && !isExample: // it may be another name for a role or a playbook
 			mentioned = append(mentioned, e.Link)
 		case !isAnsibleSource(e) || isExample:

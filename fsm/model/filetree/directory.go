@@ -20,7 +20,7 @@ func Read(fsys fs.FS, name string) (*Tree, error) {
 	case err != nil:
 		return nil, fmt.Errorf("read the tree: %w", err)
 	case info.IsDir():
-		return readDir(fsys, name)
+		return ReadDir(fsys, name, nil)
 	case !info.Mode().IsRegular() || info.Size() > MaxArchive:
 		return nil, model.Errorf(model.Invalid, "this must be a directory, or an archive of at most %d bytes", MaxArchive)
 	}
@@ -33,23 +33,26 @@ func Read(fsys fs.FS, name string) (*Tree, error) {
 	return Unpack(archive)
 }
 
-// readDir reads the directory top and everything below it as a tree, skipping .git directories. The entries are subject
-// to the same checks and limits as the entries of an archive.
-func readDir(fsys fs.FS, top string) (*Tree, error) {
+// ReadDir reads the directory top and everything below it as a tree. It skips .git directories, and the paths below top
+// that are in omit. The entries are subject to the same checks and limits as the entries of an archive.
+func ReadDir(fsys fs.FS, top string, omit map[string]bool) (*Tree, error) {
 	b := newBuilder()
 	err := fs.WalkDir(fsys, top, func(at string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return unreadable(at, err)
 		}
 
+		name := strings.TrimPrefix(at, top+"/")
 		info, err := d.Info()
 		switch {
 		case err != nil:
 			return unreadable(at, err)
 		case at == top:
 			return nil
-		case d.IsDir() && d.Name() == gitDir:
+		case d.IsDir() && (d.Name() == gitDir || omit[name]):
 			return fs.SkipDir
+		case omit[name]:
+			return nil
 		}
 
 		open := func() (io.ReadCloser, error) { return fsys.Open(at) }
@@ -57,7 +60,7 @@ func readDir(fsys fs.FS, top string) (*Tree, error) {
 			open = linkTarget(fs.ReadLink(fsys, at))
 		}
 
-		return b.add(strings.TrimPrefix(at, top+"/"), info.Mode(), open)
+		return b.add(name, info.Mode(), open)
 	})
 	if err != nil {
 		return nil, err

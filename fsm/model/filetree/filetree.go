@@ -1,7 +1,7 @@
 // Package filetree converts an application's file tree to and from archives and directories.
 //
 // The input is untrusted. A tree may contain only regular files, directories and symbolic links, no path or link may
-// lead outside it, and its size is limited.
+// lead outside it, and its size is limited. A tree never contains a password file of Ansible.
 package filetree
 
 import (
@@ -34,6 +34,9 @@ const gitDir = ".git"
 type Tree struct {
 	Entries  []model.TreeEntry // sorted by path, so each directory comes before what it contains
 	Contents map[string][]byte // by digest
+
+	// Passwords has the paths of Ansible's password files that the source had. They are in neither of the other fields.
+	Passwords []string
 }
 
 // FromEntries returns the tree with the given entries, after the same checks as for an archive. contents must have the
@@ -71,9 +74,9 @@ func newBuilder() *builder {
 }
 
 func (b *builder) tree() *Tree {
-	b.markVaultFiles()
+	passwords := b.removePasswords()
 	byPath := func(a, b model.TreeEntry) int { return strings.Compare(a.Path, b.Path) }
-	return &Tree{Entries: slices.SortedFunc(maps.Values(b.entries), byPath), Contents: b.contents}
+	return &Tree{Entries: slices.SortedFunc(maps.Values(b.entries), byPath), Contents: b.contents, Passwords: passwords}
 }
 
 // add validates one archive or directory entry and adds it to the tree, with a normalized path and mode. It skips the

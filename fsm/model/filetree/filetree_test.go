@@ -206,6 +206,7 @@ func FuzzUnpack(f *testing.F) {
 			}
 		}
 
+		tree.Passwords = nil
 		packed, err := tree.Pack()
 		check(t, err)
 		if again, err := filetree.Unpack(packed); err != nil || !reflect.DeepEqual(again, tree) {
