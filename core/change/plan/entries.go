@@ -23,6 +23,9 @@ import (
 // host.
 const maxRenderedEntries = 2 << 20
 
+// maxPlaybookBytes limits the rendered attributes of a playbook, which need more room than others because of its Vault.
+const maxPlaybookBytes = model.MaxAttributeBytes + resourcetype.MaxVaultBytes
+
 // attributeKey is the cache key of a template in an attribute.
 type attributeKey struct{ text string }
 
@@ -32,7 +35,7 @@ func parseAttribute(r state.Reader, orgID, text string) parsed {
 		return p
 	}
 
-	limits := freemarker.Limits{Output: model.MaxAttributeBytes, Steps: 100_000, Work: 4 << 20}
+	limits := freemarker.Limits{Output: maxPlaybookBytes, Steps: 100_000, Work: 4 << 20}
 	p := parse(newBudget(r, orgID), "attribute", text, freemarker.Options{Limits: limits})
 	state.TxCache(r).Put(attributeKey{text}, p, p.cost.Bytes)
 	return p
@@ -265,8 +268,13 @@ func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any)
 // checkRendered returns the error with which the agent would refuse the attributes of a task.
 func checkRendered(t *model.Task, want map[string]any) error {
 	rendered, secrets := resourcetype.CutSecrets(model.ToJSON(want))
-	if len(rendered) > model.MaxAttributeBytes {
-		return fmt.Errorf("the rendered attributes have more than %d bytes", model.MaxAttributeBytes)
+	limit := model.MaxAttributeBytes
+	if t.Type == resourcetype.Playbooks {
+		limit = maxPlaybookBytes
+	}
+
+	if len(rendered) > limit {
+		return fmt.Errorf("the rendered attributes have more than %d bytes", limit)
 	}
 
 	d, builtIn := resourcetype.Get(t.Type)
