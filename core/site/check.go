@@ -16,7 +16,7 @@ func (t *Tree) IgnoredFiles() (warnings []string) {
 		warnings = append(warnings, file+" is ignored: the layout has no such file or directory")
 	}
 
-	return warnings
+	return append(warnings, t.all().warnings...)
 }
 
 // names returns the strings of a list, or of a field with one name.

@@ -266,11 +266,15 @@ func newField(f Field, server, local any) Field {
 	return f
 }
 
-// plain returns a field without what the server adds: a platform's driver is reduced to its class.
+// plain returns a field as it is compared: a platform's driver is reduced to its class, and trees have no "include".
 func (o *Object) plain(key string) any {
 	v := o.Doc.Get(key)
 	if o.Type.Name == "platform" && key == "driver" {
 		return field(v, "className")
+	}
+
+	if trees, ok := v.([]any); ok && o.Type.Name == "application" && key == "trees" {
+		return withoutIncludes(trees)
 	}
 
 	return v

@@ -30,6 +30,8 @@ type reader struct {
 	bytes   int64
 	entries int
 
+	isCommit bool // the files come from a commit, so Git ignores none of them
+
 	// sources has the files that a site's applications have read with "source", and the directories above them.
 	sources map[string]bool
 }

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // The keys with which a site takes an application from Git.
@@ -205,10 +206,12 @@ func (r *siteReader) enter(from origin) (leave func()) {
 	r.root = from.root
 	r.dir = from.root.Name()
 	r.sources = from.sources
+	r.isCommit = true
 	return func() {
 		r.root = site.root
 		r.dir = site.dir
 		r.sources = site.sources
+		r.isCommit = site.isCommit
 		r.tree.ignored = ignored // a repository may have tests and other files
 	}
 }
@@ -265,6 +268,10 @@ func (s gitSource) cached(cache string) (string, error) {
 	return "", err
 }
 
+// repositoryVariable matches the environment variables that describe the site's own repository in a Git hook.
+var repositoryVariable = pattern.Lazy(`^GIT_(DIR|WORK_TREE|COMMON_DIR|INDEX_FILE|OBJECT_DIRECTORY|` +
+	`ALTERNATE_OBJECT_DIRECTORIES|QUARANTINE_PATH|NAMESPACE)=`)
+
 // bareRepository is the directory of a temporary Git repository. Nothing is ever checked out from it, so no hook,
 // filter or submodule can take effect.
 type bareRepository string
@@ -280,10 +287,7 @@ func (b bareRepository) run(ctx context.Context, input string, args ...string) (
 	cmd.Stdin = strings.NewReader(input)
 	cmd.WaitDelay = time.Second
 
-	// In a Git hook, these variables describe the site's own repository.
-	cmd.Env = slices.DeleteFunc(cmd.Environ(), regexp.MustCompile(
-		`^GIT_(WORK_TREE|COMMON_DIR|INDEX_FILE|OBJECT_DIRECTORY|ALTERNATE_OBJECT_DIRECTORIES|QUARANTINE_PATH|NAMESPACE)=`,
-	).MatchString)
+	cmd.Env = slices.DeleteFunc(cmd.Environ(), repositoryVariable().MatchString)
 	cmd.Env = append(cmd.Env, "GIT_TERMINAL_PROMPT=0", "GIT_ALLOW_PROTOCOL="+strings.Join(gitProtocols(), ":"))
 	out, err := cmd.Output()
 	if failed, ok := errors.AsType[*exec.ExitError](err); ok && len(failed.Stderr) > 0 {

@@ -105,6 +105,8 @@ type Tree struct {
 	Declarations []Declaration   // of a site, with each owner before its objects
 	secrets      secretFiles     // nil unless it is an export with secrets
 	ignored      []string        // files in the directory that describe nothing
+	warnings     []string        // about the password files in its trees
+	vaults       []*vaultSetting // the settings with !vault
 	whole        *Tree           // the tree that Only selected this one from, or nil
 	complete     map[string]bool // the collections of which the tree has all objects
 }

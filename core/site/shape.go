@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/library"
 )
 
@@ -20,6 +21,7 @@ import (
 const (
 	tagFile     = "!file"
 	tagJSONFile = "!jsonfile"
+	tagVault    = "!vault"
 	tagText     = "!text"
 	tagEnv      = "!env"
 	tagSetting  = "!setting"
@@ -30,7 +32,7 @@ const (
 )
 
 func allTags() []string {
-	return []string{tagFile, tagJSONFile, tagText, tagEnv, tagSetting, tagHosts, tagSealed, tagRef, tagGenerate}
+	return []string{tagFile, tagJSONFile, tagVault, tagText, tagEnv, tagSetting, tagHosts, tagSealed, tagRef, tagGenerate}
 }
 
 // shapeOf derives a shape, which describes the values allowed at one place in a site's YAML, from a Go type of the
@@ -119,7 +121,7 @@ func documentShape(t model.Type) *yamldoc.Shape {
 				Tags:      allTags(),
 				InnerTags: []string{tagRef},
 				Doc: "Any value, or !ref KEY, !generate LENGTH, !hosts SELECTOR, !sealed TEXT, !file PATH, !text PATH, " +
-					"!jsonfile PATH, !env NAME, or !setting with fields like link and schema. " +
+					"!jsonfile PATH, !vault [PATH, ...], !env NAME, or !setting with fields like link and schema. " +
 					"!ref can also stand inside a value.",
 			},
 		})
@@ -228,6 +230,11 @@ func (r *siteReader) checkTag(n *yamldoc.Node, s *yamldoc.Shape, place string) {
 		plain := *n
 		plain.Tag = ""
 		r.Check(&plain, settingShape(), place)
+	case n.Tag == tagVault:
+		// Ansible has the same tag for an inline value.
+		if slices.Contains(vaultPatterns(n), "") || strings.HasPrefix(n.Text(), resourcetype.VaultHeader) {
+			r.Add(n, "%s: %s must be followed by the path of a Vault file, or by a list of paths", place, n.Tag)
+		}
 	case n.Text() == "":
 		r.Add(n, "%s: %s must be followed by a string", place, n.Tag)
 	}

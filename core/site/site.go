@@ -29,6 +29,10 @@ const maxMistakes = 500
 type SiteOptions struct {
 	// Getenv returns the variables for !env. If it is nil, !env and !file give masks.
 	Getenv func(name string) string
+	// Vault decrypts the files of !vault. If it is nil, !vault gives a mask.
+	Vault *Vault
+	// IsCommit means that the directory is a copy of a Git commit, so that none of its files count as ignored.
+	IsCommit bool
 	// CacheDir is the directory below which applications from Git are cached. The default is the user's cache directory.
 	CacheDir string
 	// CheckTemplates checks the templates of a valid application, given the contents of its files by name. It may be nil.
@@ -68,11 +72,12 @@ func ReadSitePartly(dir string, how SiteOptions) (*Tree, error) {
 		nodes:   map[*Object]*yamldoc.Node{},
 		origins: map[*yamldoc.Node]origin{},
 		reader: reader{
-			root:    root,
-			dir:     dir,
-			layout:  archive.NewSiteLayout(),
-			tree:    &Tree{Dir: dir, complete: map[string]bool{}},
-			sources: map[string]bool{},
+			root:     root,
+			dir:      dir,
+			layout:   archive.NewSiteLayout(),
+			tree:     &Tree{Dir: dir, complete: map[string]bool{}},
+			sources:  map[string]bool{},
+			isCommit: how.IsCommit,
 		},
 	}
 

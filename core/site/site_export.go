@@ -10,7 +10,6 @@ import (
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
-	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 )
@@ -71,7 +70,7 @@ func (t *Tree) writeDocuments(w siteWriter, site string) error {
 	}
 
 	for _, o := range separate {
-		if err := o.writeSeparately(docs[o], w.file, w.tree); err != nil {
+		if err := o.writeSeparately(docs[o], w); err != nil {
 			return err
 		}
 	}
@@ -328,9 +327,15 @@ func trimToShape(v any, s *yamldoc.Shape) any {
 
 // writeSeparately writes an object that has files. The result is a single YAML file if all contents can be inlined, and
 // a directory otherwise.
-func (o *Object) writeSeparately(
-	doc *ordered.Object, file func(string, []byte) error, tree func(string, *filetree.Tree) error,
-) error {
+func (o *Object) writeSeparately(doc *ordered.Object, w siteWriter) error {
+	if err := o.eachTree(w.tree); err != nil {
+		return err
+	}
+
+	if err := o.includeIgnored(w.root.Name(), doc); err != nil {
+		return err
+	}
+
 	whole := *o
 	whole.whole = true
 	rest := slices.DeleteFunc(slices.Sorted(maps.Keys(o.Contents)), whole.isInline)
@@ -340,18 +345,14 @@ func (o *Object) writeSeparately(
 	}
 
 	if len(rest)+len(o.trees) == 0 {
-		return writeYAML(o.home+".yaml", doc, file)
+		return writeYAML(o.home+".yaml", doc, w.file)
 	}
 
-	if err := o.eachContent(rest, file); err != nil {
+	if err := o.eachContent(rest, w.file); err != nil {
 		return err
 	}
 
-	if err := o.eachTree(tree); err != nil {
-		return err
-	}
-
-	return writeYAML(path.Join(o.home, o.Type.Name+".yaml"), doc, file)
+	return writeYAML(path.Join(o.home, o.Type.Name+".yaml"), doc, w.file)
 }
 
 func writeYAML(name string, doc any, file func(string, []byte) error) error {

@@ -63,6 +63,12 @@ func (r *siteReader) translate(top *yamldoc.Node) error {
 	}
 
 	r.checkRenames()
+
+	// Nobody should have to type a password only to learn of a mistake.
+	if r.how.Vault != nil && r.Count() == 0 {
+		r.decryptVaults(r.how.Vault)
+	}
+
 	return nil
 }
 
@@ -108,7 +114,7 @@ func (r *siteReader) addTranslated(top *yamldoc.Node, owner *Object, t model.Typ
 	}
 
 	if t.Settings {
-		o.Doc.SetValueForKey("settings", r.settings(n.Get("settings")))
+		o.Doc.SetValueForKey("settings", r.settings(o, n.Get("settings")))
 	}
 
 	if err := r.addContents(o, n); err != nil {
@@ -346,7 +352,7 @@ func trimSingleLine(text string) string {
 
 // settings converts a site's map of settings, which may be nil, to the list that the API expects, and validates each
 // setting. A value that comes from !env or !file is marked as secret.
-func (r *siteReader) settings(all *yamldoc.Node) []any {
+func (r *siteReader) settings(owner *Object, all *yamldoc.Node) []any {
 	list := []any{}
 	for _, key := range cmp.Or(all, &yamldoc.Node{}).Keys {
 		n := all.Fields[key]
@@ -357,6 +363,8 @@ func (r *siteReader) settings(all *yamldoc.Node) []any {
 		// The tag's name without its "!" is the name of the API's field.
 		case n.Tag == tagHosts || n.Tag == tagSealed:
 			doc.SetValueForKey(n.Tag[1:], n.Text())
+		case n.Tag == tagVault:
+			r.addVault(owner, n, doc)
 		case n.Tag == tagGenerate:
 			doc.SetValueForKey("generate", json.Number(strconv.Itoa(generatedLength(n))))
 		case n.Blank || n.Tag == tagSetting:

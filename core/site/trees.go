@@ -1,6 +1,7 @@
 package site
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,10 +12,14 @@ import (
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
 // treePart is the list of a Field for an entry of an application's tree. Its item is the name of the tree.
 const treePart = "tree"
+
+// keyInclude is the key of model.Tree.Include.
+const keyInclude = "include"
 
 // treeNames returns the names of the trees that an object declares.
 func (o *Object) treeNames() []string {
@@ -46,7 +51,7 @@ func (r *reader) trees(o *Object, dir string) error {
 			return r.errorf(treePath, "%s has no tree of this name: add it to \"trees\", or remove it", o.Title())
 		}
 
-		tree, err := filetree.Read(r.root.FS(), treePath)
+		tree, err := r.readTree(o, names[i], treePath, e)
 		if err != nil {
 			return r.errorf(treePath, "%s", err)
 		}
@@ -60,10 +65,61 @@ func (r *reader) trees(o *Object, dir string) error {
 			return r.errorf(treePath, "the directory holds more than %d files or %d bytes", maxEntries, maxBytes)
 		}
 
+		r.tree.warnings = append(r.tree.warnings, PasswordWarnings(treePath, tree)...)
 		o.trees[names[i]] = tree
 	}
 
 	return nil
+}
+
+// readTree reads the application's tree with the given name from the directory or archive e, whose path is treePath.
+func (r *reader) readTree(o *Object, name, treePath string, e fs.DirEntry) (*filetree.Tree, error) {
+	if r.isCommit || !e.IsDir() {
+		return filetree.Read(r.root.FS(), treePath)
+	}
+
+	var app model.Application
+	_ = json.Unmarshal(model.ToJSON(o.Doc), &app) // validation reports mistakes later
+	return ReadWorkingCopy(r.dir, treePath, &app, name)
+}
+
+// includeIgnored sets "include" in an application's exported document to the paths that Git ignores in its trees, which
+// have been written below the directory site. The server's list would not be enough, because Git may have tracked such
+// files in the original site.
+func (o *Object) includeIgnored(site string, doc *ordered.Object) error {
+	for name, tree := range items(doc, "trees") {
+		l, err := listDirectory(site, path.Join(o.home, archive.TreesDir, archive.FileName(name, "")))
+		if err != nil {
+			return err
+		}
+
+		var include []string
+		tree.RemoveValueForKey(keyInclude)
+		for _, file := range l.paths {
+			if l.ignored[file] && !isCovered(file, include) {
+				include = append(include, file)
+				list, _ := tree.Get(keyInclude).([]any)
+				tree.SetValueForKey(keyInclude, append(list, file))
+			}
+		}
+	}
+
+	return nil
+}
+
+// withoutIncludes returns a copy of an application's trees for a comparison. "include" only says how to read a working
+// copy, and the files that it adds are compared like all others.
+func withoutIncludes(trees []any) []any {
+	trees = slices.Clone(trees)
+	for i := range trees {
+		if tree, ok := trees[i].(*ordered.Object); ok {
+			tree = tree.Clone()
+			tree.RemoveValueForKey(keyInclude)
+			trees[i] = tree
+		}
+	}
+
+	return trees
 }
 
 // diffTree compares two versions of an application's directory tree. It returns a difference for each entry that was

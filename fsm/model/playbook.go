@@ -50,7 +50,7 @@ func (a *Application) validatePlaybooks(c *checker) {
 		hasTemplates := len(tree.Templates) > 0 || tree.Delimiter != nil
 		if hasPermissions || hasTemplates || tree.Handling != (Handling{}) {
 			c.fail("tree %q belongs to a playbook, so it is copied unchanged and only root can read it: "+
-				"keep only its name and path, and set drift or risky on the playbook", name)
+				"keep only its name, path and include, and set drift or risky on the playbook", name)
 		}
 
 		if slices.ContainsFunc(a.Handlers, func(h Handler) bool { return h.namesTree(name) }) {

@@ -35,6 +35,9 @@ type Tree struct {
 	Templates []string `json:"templates"`
 	// Delimiter is the pair of markers around interpolations in the templates.
 	Delimiter *Delimiter `json:"delimiter"`
+	// Include is the list of paths or patterns in the tree to upload even though Git ignores them, such as
+	// `roles/geerlingguy.nginx`.
+	Include []string `json:"include,omitempty"`
 	Handling
 
 	// When is a condition. The resource is declared only if it is true.

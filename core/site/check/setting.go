@@ -28,7 +28,7 @@ func (s *setting) useStandIn() {
 			{Name: sampleName, Environment: sampleName, Address: "192.0.2.10"},
 			{Name: sampleName + "2", Environment: sampleName, Address: "192.0.2.11"},
 		})
-	case s.Sealed != "", cmp.Or(s.node.Get("value"), s.node).Tag == "!jsonfile":
+	case s.Sealed != "", cmp.Or(s.node.Get("value"), s.node).Tag == "!jsonfile", s.node.Tag == "!vault":
 		s.doubt = unknownType
 		s.row.Value = []byte(lookup.Mask)
 		s.row.Schema = model.SecretSchema(nil)

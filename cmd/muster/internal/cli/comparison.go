@@ -82,6 +82,10 @@ func (s *session) readDirectory(dir string) (*site.Tree, error) {
 
 	tree = tree.Only(s.list("only")...)
 	s.noteWarnings(tree.IgnoredFiles())
+	for _, sentence := range tree.VaultReaders() {
+		s.note("%s", output.OneLine(sentence))
+	}
+
 	return tree, nil
 }
 

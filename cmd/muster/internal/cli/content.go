@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 )
 
@@ -113,19 +114,41 @@ func uploadFile(s *session, op client.Op, path string) error {
 
 // uploadTree sends the directory or archive at path.
 func uploadTree(s *session, op client.Op, path string) error {
-	if info, err := os.Stat(path); path == "-" || err != nil || !info.IsDir() {
-		return uploadFile(s, op, path)
-	}
-
-	tree, err := filetree.Read(os.DirFS(path), ".")
+	tree, err := readTree(s, op, path)
 	if err != nil {
-		return fmt.Errorf("%s: %w", path, err)
+		return err
 	}
 
+	s.noteWarnings(site.PasswordWarnings(path, tree))
 	archive, err := tree.Pack()
 	if err != nil {
 		return err
 	}
 
 	return s.cl.Upload(s.ctx, op, "tree.tar.gz", archive)
+}
+
+// readTree reads the directory or archive at path for the upload op. An archive is unpacked here, so that a password in
+// it never reaches the server.
+func readTree(s *session, op client.Op, path string) (*filetree.Tree, error) {
+	if info, err := os.Stat(path); path == "-" || err != nil || !info.IsDir() {
+		archive, err := s.readInput(path)
+		if err != nil {
+			return nil, err
+		}
+
+		return filetree.Unpack(archive)
+	}
+
+	app, err := s.cl.Direct().GetApplication(s.ctx, op.Params["org"], op.Params["app"], client.WithObfuscate(true))
+	if err != nil {
+		return nil, err
+	}
+
+	tree, err := site.ReadWorkingCopy(path, ".", &app, op.Params["tree"])
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+
+	return tree, nil
 }

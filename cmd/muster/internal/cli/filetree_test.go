@@ -100,3 +100,71 @@ func applyAndExportFiles(t *testing.T, n int) {
 
 	sh.ok("org delete copy")
 }
+
+// legacyFile is an application with a playbook in the tree t.
+const legacyFile = `trees: [{name: t, path: /srv/legacy, include: [roles/galaxy]}]
+playbooks: [{tree: t, playbook: site.yml}]
+`
+
+// expectNoPassword checks that no file in the tree t of an application contains "hunter2".
+func (sh *shell) expectNoPassword(application string) {
+	sh.t.Helper()
+	tree, err := filetree.Unpack([]byte(sh.ok("app show " + application + " --download-tree t")))
+	if err != nil || len(tree.Passwords) > 0 || strings.Contains(fmt.Sprintf("%s", tree.Contents), "hunter2") {
+		sh.t.Errorf("the server has a password: %v, %v", tree, err)
+	}
+}
+
+func TestPasswordsAndIgnoredFilesStayOnTheClient(t *testing.T) {
+	t.Parallel()
+	const top = "applications/legacy/trees/t/"
+	e := newShell(t).writeSite("muster.yaml", "{site: acme, organization: acme}",
+		"applications/legacy/application.yaml", legacyFile,
+		top+"site.yml", "[]",
+		top+"ansible.cfg", "[defaults]\nvault_password_file = open\n",
+		top+"open", "hunter2",
+		top+".gitignore", ".envrc\n.vault_pass\nroles\nfiles\n*.pyc\n",
+		top+".envrc", "hunter2",
+		top+".vault_pass", "hunter2",
+		top+"roles/galaxy/tasks/main.yml", "[]",
+		top+"files/tracked", "x",
+		top+"files/tracked.pyc", "x")
+	e.git("init")
+	e.git("add", "--force", top+"files")
+	e.commit("Add")
+	e.expect("apply --detach "+e.folder, exitDone, "warning: "+top+"open is not uploaded")
+	e.expectNoPassword("legacy")
+	e.unchanged()
+
+	// The export is in no repository, so nothing says that Git tracks the directory files.
+	copied := exported{e.shell, filepath.Join(e.dir, "export")}
+	e.ok("export " + copied.folder)
+	copied.unchanged()
+
+	upload := "app edit legacy --detach --upload-tree t="
+	e.file("site/"+top+"site.yml", "[] # edited")
+	e.expect(upload+filepath.Join(e.folder, top), exitDone, "open is not uploaded")
+	e.expectNoPassword("legacy")
+	e.unchanged()
+
+	e.git("archive", "--output", "../tree.tar", "HEAD:"+top)
+	e.expect(upload+filepath.Join(e.dir, "tree.tar"), exitDone, "tree.tar/open is not uploaded")
+	e.expectNoPassword("legacy")
+
+	e.file("site/"+top+"files/untracked", "x")
+	e.refuses("", exitUsage, "Ansible would load files/untracked")
+	e.expect(upload+filepath.Join(e.folder, top), exitFailed, "Ansible would load files/untracked")
+}
+
+func TestApplicationFromGitKeepsItsFilesButNotItsPassword(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).writeSite("legacy/application.yaml", legacyFile,
+		"legacy/trees/t/site.yml", "[]", "legacy/trees/t/.vault_pass", "hunter2", "legacy/trees/t/.gitignore", "*")
+	e.env["XDG_CACHE_HOME"] = t.TempDir()
+	e.git("init")
+	e.git("add", "--force", ".")
+	site := e.secondSite(fmt.Sprintf("applications: {legacy: {git: 'file://%s', commit: '%s', path: legacy}}",
+		e.folder, e.commit("Add")))
+	e.expect("apply --detach "+site.folder, exitDone, ".vault_pass is not uploaded")
+	e.expectNoPassword("legacy")
+}

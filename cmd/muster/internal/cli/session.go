@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
 )
@@ -40,6 +41,8 @@ type session struct {
 	destroyed []model.SiteMachine // the site's machines that are being destroyed
 
 	application *appyaml.Application // the application that the command has read from text, or nil
+
+	vault *site.Vault // has decrypted the Vault files of the site that the command has read, or nil
 
 	unrefreshed []string  // names of the hosts that have not refreshed their package index for a patch
 	cvePatch    *cvePatch // nil unless the command patches one vulnerability

@@ -84,7 +84,7 @@ If you know Ansible, these are the closest equivalents:
   role                    application (muster app, muster library)
   play                    role (muster role)
   group_vars, host_vars   settings (muster setting)
-  ansible-vault           secrets (muster secret)
+  ansible-vault           secrets (muster secret), or !vault in a site
   playbook repository     site (muster init, muster plan, muster apply)
   --check, serial         --dry-run, --batch
   ad hoc command          muster run`

@@ -88,8 +88,10 @@ func validateSite(s *session) error {
 // readSite reads a site with its secrets, for comparing it with the server. It renders nothing, because the server does
 // that for the real hosts.
 func (s *session) readSite(dir string) (*site.Tree, error) {
+	s.vault = site.NewVault(s.ctx, dir, output.IsTerminal(s.cmd.InOrStdin()))
 	tree, err := site.ReadSite(dir, site.SiteOptions{
 		Getenv:         s.env,
+		Vault:          s.vault,
 		CacheDir:       s.env("XDG_CACHE_HOME"),
 		CheckTemplates: check.CheckTemplates,
 	})
