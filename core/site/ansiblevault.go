@@ -35,7 +35,7 @@ func (v *Vault) plaintext(c ciphertext, upcoming []ciphertext) ([]byte, error) {
 		return plaintext, nil
 	}
 
-	// ansible-vault only prints one file at a time, so it has to decrypt copies in place. Keep them in memory if possible.
+	// ansible-vault can only print one file, so it decrypts copies in place. Keep them in memory if possible.
 	scratch, err := os.MkdirTemp("/dev/shm", "muster-vault-")
 	if err != nil {
 		if scratch, err = os.MkdirTemp("", "muster-vault-"); err != nil {
@@ -51,7 +51,8 @@ func (v *Vault) plaintext(c ciphertext, upcoming []ciphertext) ([]byte, error) {
 	for _, other := range upcoming {
 		key := resourcetype.VaultKey(other.text)
 		name := filepath.Join(scratch, key)
-		if _, isKnown := v.plaintexts[key]; isKnown || sources[name] != "" || treeTop().FindString(other.file) != project {
+		_, isKnown := v.plaintexts[key]
+		if isKnown || sources[name] != "" || treeTop().FindString(other.file) != project {
 			continue
 		}
 
@@ -77,7 +78,9 @@ func (v *Vault) plaintext(c ciphertext, upcoming []ciphertext) ([]byte, error) {
 			return nil, fmt.Errorf("cannot decrypt %s: %s", sources[name], failureReason(dir, failure))
 		}
 
-		v.plaintexts[key] = plaintext
+		if failure == nil { // otherwise the file may be incomplete
+			v.plaintexts[key] = plaintext
+		}
 	}
 
 	return v.plaintexts[resourcetype.VaultKey(c.text)], failure

@@ -1,7 +1,6 @@
 package site
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -123,7 +122,7 @@ func askGit(base, dir string, names []string) ([]string, error) {
 
 	defer func() { _ = os.RemoveAll(empty) }()
 
-	if _, err := bareRepository(empty).run(context.Background(), "", "init", "--bare", "--template="); err != nil {
+	if err := gitCommand(empty, "init", "--bare", "--template=").Run(); err != nil {
 		return nil, err
 	}
 
@@ -132,9 +131,7 @@ func askGit(base, dir string, names []string) ([]string, error) {
 
 // checkIgnore runs git check-ignore in dir, with additional options for git. A file that Git tracks is never ignored.
 func checkIgnore(dir string, names []string, options ...string) ([]string, error) {
-	cmd := exec.Command("git", append(options, "-c", "core.fsmonitor=false", "check-ignore", "--stdin", "-z")...)
-	cmd.Dir = dir
-	cmd.Env = slices.DeleteFunc(cmd.Environ(), repositoryVariable().MatchString)
+	cmd := gitCommand(dir, append(options, "-c", "core.fsmonitor=false", "check-ignore", "--stdin", "-z")...)
 
 	// Without ./, a colon at the start of a name would have a special meaning.
 	cmd.Stdin = strings.NewReader("./" + strings.Join(names, "\x00./") + "\x00")
@@ -146,4 +143,12 @@ func checkIgnore(dir string, names []string, options ...string) ([]string, error
 	}
 
 	return strings.FieldsFunc(string(out), func(r rune) bool { return r == 0 }), err
+}
+
+// gitCommand returns a command that runs git for the repository of dir, even inside a hook of another repository.
+func gitCommand(dir string, args ...string) *exec.Cmd {
+	cmd := exec.Command("git", args...)
+	cmd.Dir = dir
+	cmd.Env = slices.DeleteFunc(cmd.Environ(), repositoryVariable().MatchString)
+	return cmd
 }

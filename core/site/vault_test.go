@@ -104,7 +104,7 @@ func FuzzVaultFile(f *testing.F) {
 		}
 
 		if slices.Contains(ciphertext{}.secretTexts(content), "") {
-			t.Error("a text is empty")
+			t.Error("a string to mask is empty")
 		}
 	})
 }

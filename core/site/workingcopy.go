@@ -100,7 +100,8 @@ func isCovered(file string, patterns []string) bool {
 		for _, glob := range patterns {
 			glob = path.Clean(glob)
 			isMatch, _ := path.Match(glob, above) // an invalid pattern matches nothing
-			if (isMatch && !junkPath().MatchString(file)) || (glob == above && !junkPath().MatchString(file[len(above):])) {
+			isNamed := glob == above && !junkPath().MatchString(file[len(above):])
+			if isNamed || (isMatch && !junkPath().MatchString(file)) {
 				return true
 			}
 		}

@@ -15,7 +15,7 @@ const (
 	withPlaybook = "playbooks: [{tree: project, playbook: site.yml, inventory: production}]\n"
 )
 
-// newProject returns a site whose tree has a playbook, and more files in pairs of a path and a content.
+// newProject returns a site whose tree has a playbook, and more files as pairs of path and content.
 func newProject(t *testing.T, pairs ...string) string {
 	t.Helper()
 	dir := t.TempDir()

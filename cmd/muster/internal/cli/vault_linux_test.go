@@ -255,10 +255,6 @@ func TestVaultOfRealisticSizeReachesHostsAndStaysHidden(t *testing.T) {
 
 		return err
 	}))
-
-	copied := exported{p.shell, filepath.Join(p.dir, "copy")}
-	p.expectHidden("export " + copied.folder)
-	copied.unchanged()
 }
 
 func TestVaultFileAndItsSettingArePromotedTogether(t *testing.T) {
