@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/internal/redact"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Actions of a Difference.
@@ -245,7 +246,7 @@ func declaredMemberships(accounts any) (declared []bool) {
 func contentField(f Field, server, local []byte) Field {
 	f.Name += " content"
 	if len(server)+len(local) <= maxDiffed && utf8.Valid(server) && utf8.Valid(local) {
-		return newField(f, string(server), string(local))
+		return newField(f, string(resourcetype.HideCiphertexts(server)), string(resourcetype.HideCiphertexts(local)))
 	}
 
 	return newField(f, len(server), len(local))
@@ -265,11 +266,15 @@ func newField(f Field, server, local any) Field {
 	return f
 }
 
-// plain returns a field without what the server adds: a platform's driver is reduced to its class.
+// plain returns a field as it is compared: a platform's driver is reduced to its class, and trees have no "include".
 func (o *Object) plain(key string) any {
 	v := o.Doc.Get(key)
 	if o.Type.Name == "platform" && key == "driver" {
 		return field(v, "className")
+	}
+
+	if trees, ok := v.([]any); ok && o.Type.Name == "application" && key == "trees" {
+		return withoutIncludes(trees)
 	}
 
 	return v
