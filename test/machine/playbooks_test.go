@@ -24,7 +24,7 @@ const (
 const legacyApplication = `packages: [ansible-core]
 trees: [{name: project, path: /var/lib/legacy}]
 playbooks:
-  - {name: site, tree: project, playbook: site.yml, inventory: hosts, vars: "${vault}"}
+  - {name: site, tree: project, playbook: site.yml, inventory: hosts, vault: "${vault}"}
 `
 
 // shopTasks start with a task that counts the starts of Ansible, and that waits while /run/hold exists.
@@ -32,6 +32,7 @@ const shopTasks = `
 - shell: echo run >>/var/runs; while test -e /run/hold; do sleep 0.1; done
   check_mode: false
   changed_when: false
+  register: count
 - {name: Install, apt: {name: [shop, tool]}}
 - {name: Configure, template: {src: shop.j2, dest: /etc/shop.sh, validate: sh -n %s}, notify: restart}
 - {name: Log in, lineinfile: {path: /etc/shop.login, line: "{{ vault_password }}", create: true}}
@@ -126,11 +127,7 @@ func (r *rig) offerAnsible() {
 
 // writeLegacySite writes a site with an Ansible project.
 func (r *rig) writeLegacySite() {
-	seal := r.asAdministrator("muster", "secret", "seal", "vault", "--yaml")
-	seal.Stdin = strings.NewReader("---\nvault_password: " + legacySecret + "\n")
-	sealed, err := seal.Output()
-	r.must(err)
-	r.local("muster.yaml", "site: legacy\nsettings:\n  vault: "+string(sealed))
+	r.local("muster.yaml", "site: legacy\nsettings:\n  vault: !vault "+legacyDir+"group_vars/web/vault.yml\n")
 	r.local("applications/legacy/application.yaml", legacyApplication)
 	for name, content := range map[string]string{
 		"site.yml":                     "- hosts: web\n  become: true\n  gather_facts: false\n  roles: [shop, motd]\n",
@@ -138,7 +135,6 @@ func (r *rig) writeLegacySite() {
 		"ansible.cfg":                  "[defaults]\nvault_password_file = pw\n",
 		"pw":                           vaultPassword,
 		"group_vars/web/vars.yml":      "password: '{{ vault_password }}'\n",
-		"group_vars/web/vault.yml":     "$ANSIBLE_VAULT;1.1;AES256\n00\n",
 		"roles/shop/tasks/main.yml":    shopTasks,
 		"roles/shop/handlers/main.yml": "- {name: restart, service: {name: shop, state: restarted}}\n",
 		"shared/shop.j2":               "password={{ password }}\nexec sleep infinity\n",
@@ -147,6 +143,8 @@ func (r *rig) writeLegacySite() {
 		r.local(legacyDir+name, content)
 	}
 
+	r.local(legacyDir+"group_vars/web/vault.yml",
+		r.encrypt(filepath.Join(r.dir, legacyDir), "", "vault_password: "+legacySecret+"\n"))
 	r.must(os.Symlink("../../shared", filepath.Join(r.dir, legacyDir, "roles/shop/templates")))
 }
 
@@ -158,15 +156,15 @@ func (r *rig) waitInSync() {
 }
 
 func installsRoles(r *rig) {
-	r.muster("apply", "--yes")
-	r.contains(r.muster("app", "install", "legacy", host, "--dry-run"),
-		"Apply playbook site", "files are copied", "encrypted files are not sent", "group_vars/web/vault.yml")
+	r.contains(r.muster("apply", "--yes"), "can read these Vault files", "group_vars/web/vault.yml")
+	r.contains(r.muster("app", "install", "legacy", host, "--dry-run"), "Apply playbook site", "files are copied")
 	r.expect("ls /var/runs /var/lib/legacy 2>/dev/null | wc -l", "0")
 
 	r.muster("app", "install", "legacy", host)
 	r.expect("head -1 /etc/shop.sh; systemctl is-active shop; stat -c %a /var/lib/legacy; ls /dev/shm",
 		"password="+legacySecret+"\nactive\n700")
-	r.sh("! grep -rlE '" + vaultPassword + "|ANSIBLE_VAULT;' /var/lib/legacy /var/lib/muster-agent")
+	r.sh("! grep -rl " + vaultPassword + " /var/lib/legacy /var/lib/muster-agent")
+	r.sh("! grep -rl " + legacySecret + " /var/lib/legacy")
 	r.contains(r.muster("host", "inspect", host, "playbooks", "site"), `"count": 6`, "shop : Configure")
 	r.expect("stat -c %U /var/tmp/stock", "nobody")
 
