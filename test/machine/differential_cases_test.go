@@ -11,7 +11,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -23,7 +22,6 @@ import (
 const (
 	expectSame    = "same"
 	expectRefused = "refused"
-	expectEither  = "either"
 )
 
 // defaultInventory is the file hosts of a case that has no inventory of its own.
@@ -130,8 +128,8 @@ func readAnsibleCase(path string) (*ansibleCase, error) {
 	switch {
 	case c.Purpose == "":
 		return nil, errors.New("purpose is missing")
-	case !slices.Contains([]string{expectSame, expectRefused, expectEither}, c.Expect):
-		return nil, errors.New("expect must be same, refused or either")
+	case c.Expect != expectSame && c.Expect != expectRefused:
+		return nil, errors.New("expect must be same or refused")
 	case c.Expect != expectSame && c.Message == "":
 		return nil, errors.New("message is missing")
 	case c.Expect == expectRefused && c.Refuses == nil:

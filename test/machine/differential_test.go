@@ -328,7 +328,7 @@ func (c *caseRun) judge(ansible, muster *outcome) {
 	switch {
 	case muster.status < 0 || muster.status == timedOut:
 		c.t.Error("muster apply did not finish")
-	case c.Expect == expectSame, c.Expect == expectEither && muster.status == 0:
+	case c.Expect == expectSame:
 		c.judgeRun(ansible, muster)
 	default:
 		c.judgeRefusal(ansible, muster, report)
@@ -336,8 +336,6 @@ func (c *caseRun) judge(ansible, muster *outcome) {
 
 	if c.t.Failed() {
 		c.t.Logf("== muster apply exited with %d\n%s\n== its failure\n%s", muster.status, muster.output, report)
-	} else if c.Expect == expectEither {
-		c.t.Logf("muster apply exited with %d\n%s", muster.status, report)
 	}
 }
 

@@ -7,10 +7,12 @@ import (
 	"encoding/base64"
 	"fmt"
 	"maps"
+	"os/exec"
 	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 // The differential test in test/machine compares these rules with a real controller. The tests here put many inputs
@@ -53,6 +55,23 @@ func (p *project) encrypt(plaintext string, isShared bool) string {
 
 func inline(name, ciphertext string) string {
 	return name + ": !vault |\n  " + strings.ReplaceAll(ciphertext, "\n", "\n  ") + "\n"
+}
+
+func TestEveryKeywordAndPluginTypeHasAClass(t *testing.T) {
+	python := exec.Command("/usr/bin/python3", "-c", `import ansible, ansible.constants, yaml
+keywords = yaml.safe_load(open(ansible.__path__[0] + "/keyword_desc.yml"))
+print(*keywords, *ansible.constants.DOCUMENTABLE_PLUGINS)`)
+	names, err := python.Output()
+	if err != nil {
+		guest.Skip(t, "install ansible-core")
+	}
+
+	classified := fmt.Sprint(readFeatures(t))
+	for name := range strings.FieldsSeq(string(names)) {
+		if !strings.Contains(classified, "`"+name+"`") {
+			t.Errorf("testdata/features.yaml lacks %s", name)
+		}
+	}
 }
 
 func TestTasksThatNeedAControllerAreRefusedBeforeTheFirstOne(t *testing.T) {
@@ -136,8 +155,8 @@ func TestTasksThatNeedAControllerAreRefusedBeforeTheFirstOne(t *testing.T) {
 - {hosts: db, tasks: [{command: id, delegate_to: "{{ groups.web[0] }}"}]}
 - {hosts: web, vars_prompt: [{name: release, default: "1"}]}
 - {hosts: web, serial: "50%"}
-- {hosts: web, vars_files: [/etc/secrets.yml]}`},
-			reasons: []string{"play is for localhost", "in a play for db1", "vars_prompt", "--batch 1", "/etc/secrets.yml"},
+- {hosts: web, strategy: debug}`},
+			reasons: []string{"play is for localhost", "in a play for db1", "vars_prompt", "--batch 1", "strategy debug"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

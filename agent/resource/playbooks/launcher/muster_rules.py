@@ -1,4 +1,4 @@
-"""Decides whether a task does on this host what it would do from a controller. docs/reference/ansible.md has the table.
+"""Decides whether a task does on this host what it would do from a controller. testdata/features.yaml has the list.
 
 The rules run twice. muster_preflight applies them to all tasks before the first one starts, with what is known by then.
 The launcher applies them again to each task as it starts, in case it has depended on the result of another.
