@@ -513,14 +513,18 @@ func (ex *execution) finish(ctx context.Context, resumeChecks func(i int, check 
 // reportDrift checks the order's resources whose last report may be outdated. The outbox delivers their alerts before
 // the result.
 func (ex *execution) reportDrift(ctx context.Context) error {
+	// The order may also have repaired a service that it doesn't name.
+	for _, ref := range ex.a.listDeclarers() {
+		if ex.a.healthFailure(ref.Type, ref.ID) != "" && len(ex.steps) > 0 {
+			ex.a.probe(ctx, ref.Type, ref.ID)
+			ex.a.checkNow(ctx, ref.Type, ref.ID)
+		}
+	}
+
 	for _, s := range ex.steps {
 		r := ex.results[s.num]
 		mayHaveChanged := r.Changed || (r.Status != wire.StatusOK && r.Status != wire.StatusSkipped)
 		hasDrift := ex.a.journal.LastAlert(s.Type, s.Resource) != ""
-		if ex.a.healthFailure(s.Type, s.Resource) != "" {
-			ex.a.probe(ctx, s.Type, s.Resource)
-		}
-
 		if mayHaveChanged || hasDrift || s.Type == resourcetype.Playbooks {
 			ex.a.checkNow(ctx, s.Type, s.Resource)
 		}

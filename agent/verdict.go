@@ -150,7 +150,7 @@ func (ex *execution) conclude(ctx context.Context, reach func(context.Context) e
 		return verdict{}, ex.judgeRollback(ctx)
 	}
 
-	if err := ex.rememberMigration(ctx); err != nil {
+	if err := ex.rememberMigration(ctx, v); err != nil {
 		return v, err
 	}
 
@@ -169,16 +169,17 @@ func (ex *execution) migrationReason() string {
 	return ex.a.health.IrreversibleReason(ex.owners())
 }
 
-// rememberMigration passes the migrationReason of an order that has stopped halfway on to its retry. The retry lacks
-// the steps that have succeeded, so it would otherwise look safe to undo.
-func (ex *execution) rememberMigration(ctx context.Context) error {
+// rememberMigration passes the migrationReason of an order that has failed on to its retry. The retry lacks the
+// steps that have succeeded, so it would otherwise look safe to undo.
+func (ex *execution) rememberMigration(ctx context.Context, v verdict) error {
 	m := ex.a.health
 	if m == nil {
 		return nil
 	}
 
 	reason := ""
-	if slices.ContainsFunc(ex.results, func(r wire.StepResult) bool { return r.Status == wire.StatusSkipped }) {
+	isUnfinished := slices.ContainsFunc(ex.results, func(r wire.StepResult) bool { return r.Status == wire.StatusSkipped })
+	if isUnfinished || len(v.problems) > 0 {
 		reason = ex.migrationReason()
 	}
 
@@ -251,6 +252,13 @@ func (ex *execution) judge(ctx context.Context) (v verdict, err error) {
 
 	if v.err == nil {
 		v.problems, v.err = m.Wait(ctx, v.judged)
+	}
+
+	// A service that runs well may still have broken the ones that need it, as with a new port.
+	if v.err == nil && len(v.judged) > 0 && len(v.problems)+len(ex.unready) == 0 {
+		bystanders := m.Bystanders(declared, v.judged)
+		maps.Copy(v.judged, bystanders)
+		v.problems, v.err = m.WaitUntilReady(ctx, bystanders, true)
 	}
 
 	if ctx.Err() != nil {
@@ -473,6 +481,9 @@ func (ex *execution) unhealthyReason(v verdict) string {
 		advice = ""
 	case !ex.a.local:
 		advice += ": correct the change, or go back with muster revert"
+		if slices.ContainsFunc(v.problems, health.Problem.IsStarting) {
+			advice += ". Neither interrupts the start, so if it hangs, also run muster host service restart"
+		}
 	}
 
 	return summarize(v.problems) + advice + ex.quote(v)

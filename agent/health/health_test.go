@@ -228,6 +228,24 @@ func TestProbesReportTheThirdFailureInARowOnce(t *testing.T) {
 	}
 }
 
+func TestCrashesBeforeAPassedWaitAreNoDrift(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := play(t, "", crashes(2, 2)...)
+		services := Services{web: {MustRun: true}, "peer.service": {}}
+		if problems, err := m.Wait(t.Context(), services); len(problems) > 0 || err != nil {
+			t.Fatal(problems, err)
+		}
+
+		for range maxFailures {
+			m.Probe(t.Context(), "web", services)
+		}
+
+		if failure := m.Failure("web"); failure != "" {
+			t.Error(failure)
+		}
+	})
+}
+
 func TestSocketsAndMountsOfTheBootMustComeBack(t *testing.T) {
 	t.Parallel()
 	const fstab = "Id=srv.mount InvocationID=1 UnitFileState=generated "

@@ -18,6 +18,8 @@ const (
 	// maxFailures is how many probes in a row must fail. One crash fails at most two, because of crashPeriod.
 	maxFailures = 3
 	crashPeriod = 2 * Interval
+	// quickCheckTimeout keeps a check that hangs from delaying every change.
+	quickCheckTimeout = 5 * time.Second
 )
 
 // Monitor judges the services of a machine, after each change and between changes. It is safe for concurrent use, but
@@ -30,6 +32,7 @@ type Monitor struct {
 	record   record
 	failures map[string]int   // probes that have failed in a row, by resource
 	passed   map[string]int64 // Unit.Started of the last run that has passed its check, by unit
+	stable   map[string]int64 // Unit.Started of the last run that has stayed up after a crash, by unit
 }
 
 // record is what a Monitor must still know after the agent or the machine has restarted.
@@ -65,6 +68,7 @@ func Open(manager Manager, file string) (*Monitor, error) {
 		},
 		failures: map[string]int{},
 		passed:   map[string]int64{},
+		stable:   map[string]int64{},
 	}
 
 	return m, atomicfile.ReadJSON(file, &m.record)
@@ -95,23 +99,44 @@ func (m *Monitor) listUnits(ctx context.Context, declared Services) ([]Unit, err
 // HasBegun reports whether a change has yet to be judged.
 func (m *Monitor) HasBegun() bool { return m.load().Before != nil }
 
-// Begin notes the state of all units, before a change does anything that may affect one.
+// Begin notes the state of all units and runs their checks, before a change does anything that may affect one.
 func (m *Monitor) Begin(ctx context.Context, declared Services) error {
 	units, err := m.listUnits(ctx, declared)
 	if err != nil {
 		return err
 	}
 
+	before := map[string]Unit{}
+	for _, u := range units {
+		if service := declared[u.Name]; service.MustRun && service.Check != nil && u.works() {
+			quick, cancel := context.WithTimeout(ctx, quickCheckTimeout)
+			_, failed := m.check(quick, service, u)
+			cancel()
+			u.IsHealthy = failed == nil
+		}
+
+		before[u.Name] = u
+	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	m.record.Boot = sys.BootID()
-	m.record.Before = map[string]Unit{}
-	for _, u := range units {
-		m.record.Before[u.Name] = u
+	m.record.Before = before
+	return nil
+}
+
+// Bystanders returns the declared services that passed their checks before the change, apart from the judged ones. They
+// may need a service that the change has touched.
+func (m *Monitor) Bystanders(declared, judged Services) Services {
+	bystanders := Services{}
+	for name, u := range m.load().Before {
+		if _, isJudged := judged[name]; u.IsHealthy && !isJudged && declared[name].MustRun {
+			bystanders[name] = declared[name]
+		}
 	}
 
-	return nil
+	return bystanders
 }
 
 // Worked reports whether a unit ran, or waited for its socket, before the change.
@@ -288,7 +313,7 @@ func (m *Monitor) findFailure(ctx context.Context, services Services) (failure s
 	units, err := m.manager.Units(ctx, names)
 	for _, u := range units {
 		switch service := services[u.Name]; {
-		case u.hasCrashedWithin(crashPeriod):
+		case u.hasCrashedWithin(crashPeriod) && !m.isStable(u):
 			return u.Name + " " + keepsRestarting, false, nil
 		case u.problem(true) == "":
 			if isStarting, failed := m.check(ctx, service, u); failed != nil {
@@ -298,6 +323,21 @@ func (m *Monitor) findFailure(ctx context.Context, services Services) (failure s
 	}
 
 	return "", false, err
+}
+
+// noteStable records that a unit's present run has passed a wait, so that its earlier crashes no longer count.
+func (m *Monitor) noteStable(u Unit) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.stable[u.Name] = u.Started
+}
+
+func (m *Monitor) isStable(u Unit) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	started, ok := m.stable[u.Name]
+	return ok && started == u.Started && u.isUp()
 }
 
 // check runs the health check of a unit that has one, unless a condition keeps the unit from running. isStarting says

@@ -27,6 +27,7 @@ type Unit struct {
 	// Uptime and Age are the times elapsed after those two events, or 0 if they are unknown.
 	Uptime, Age time.Duration
 
+	IsHealthy      bool // it has passed its check; only Monitor.Begin sets this
 	RefusesRestart bool
 	IsFleeting     bool // it comes and goes by itself, instead of belonging to the machine's setup
 	HasTrigger     bool // a socket, timer or path starts it on demand

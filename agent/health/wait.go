@@ -241,7 +241,12 @@ func (o *observation) hasStayedUp(u Unit) bool {
 		o.problem = keepsRestarting
 	}
 
-	return time.Since(o.upSince) >= MinUptime && u.works()
+	if time.Since(o.upSince) < MinUptime || !u.works() {
+		return false
+	}
+
+	o.monitor.noteStable(u)
+	return true
 }
 
 // judgeCheck is judge for a unit that only has to pass its health check.

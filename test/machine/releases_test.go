@@ -300,7 +300,7 @@ func TestReleaseWithAMigrationIsNotRolledBackAndKeepsFailing(t *testing.T) {
 	})
 	r.failsOnHost(apply, "a command with once", "muster revert", "503 Shop")
 	running := first.sh(shopRun)
-	r.failsOnHost(apply, "503 Shop")
+	r.failsOnHost(apply, "a command with once", "503 Shop")
 	first.expect(shopVersion, "two")
 	second.expect(shopRun, untouched)
 
@@ -353,7 +353,7 @@ func TestSlowStartPassesOrIsLeftAlone(t *testing.T) {
 
 	const migration = "ExecStartPre=/bin/sh -c 'until [ -e /run/migrated ]; do sleep 0.1; done'"
 	apply := r.declare(release{version: "three", unit: migration, startTimeout: 3})
-	r.failsOnHost(apply, "has not finished starting", "nothing was undone", "muster revert")
+	r.failsOnHost(apply, "has not finished starting", "nothing was undone", "muster revert", "service restart")
 	starting := r.sh(shopRun)
 	r.failsOnHost(apply, "starting")
 	r.expect(shopRun, starting)
@@ -361,6 +361,13 @@ func TestSlowStartPassesOrIsLeftAlone(t *testing.T) {
 	r.sh("touch /run/migrated")
 	r.muster(apply...)
 	r.expect(shopVersion, "three")
+
+	// A correction waits for the start that it finds, and then replaces it.
+	r.sh("rm /run/migrated")
+	r.failsOnHost(r.declare(release{version: "four", unit: migration, startTimeout: 3}), "has not finished starting")
+	r.sh("systemd-run -q sh -c 'until grep -q five /opt/shop/shop.pl; do sleep 0.1; done; sleep 2; touch /run/migrated'")
+	r.muster(r.declare(release{version: "five", startTimeout: 4})...)
+	r.expect(shopVersion, "five")
 }
 
 func TestFailingCheckIsDriftThatBlocksPromotionButRestartsNothing(t *testing.T) {
@@ -496,6 +503,34 @@ roles: {all: {hosts: "*", applications: [legacy]}}`, program))
 	r.muster(declare("exec sleep 1d")...)
 	r.failsOnHost(declare("echo no license; sleep 3; exit 1"), "legacy.service has failed", "no license", "running again")
 	r.expect("systemctl is-active legacy; cat /etc/legacy.sh", "active\nexec sleep 1d")
+}
+
+func TestReleaseThatBreaksADependentServiceIsRolledBack(t *testing.T) {
+	r := start(t)
+	declare := func(version, state string) []string {
+		program := fmt.Sprintf("# %s\necho %s >/run/backend; exec sleep 1d", version, state)
+		r.local("site/muster.yaml", fmt.Sprintf(`site: shop
+applications:
+  backend:
+    files:
+      - {path: /opt/backend.sh, content: %q}
+      - {path: /etc/systemd/system/backend.service, content: "[Service]\nExecStart=/bin/sh /opt/backend.sh"}
+    services: [backend]
+  shop:
+    files: [{path: /etc/systemd/system/shop.service, content: "[Service]\nExecStart=/bin/sleep 1d"}]
+    services: [{name: shop, startTimeout: 5, health: "cat /run/backend; grep -q ready /run/backend; test ! -e /run/outage"}]
+roles: {all: {hosts: "*", applications: [backend, shop]}}`, program))
+		return []string{"apply", "site", "--yes"}
+	}
+
+	r.muster(declare("one", "ready")...)
+	untouched := r.sh(shopRun)
+	r.failsOnHost(declare("two", "moved"), "shop.service was not healthy", "moved", "the old version is running again")
+	r.expect("cat /run/backend; "+shopRun, "ready\n"+untouched)
+
+	// A service that was unhealthy already doesn't hold back the others.
+	r.sh("touch /run/outage")
+	r.muster(declare("three", "ready")...)
 }
 
 func TestStandaloneApplyRollsBackABadRelease(t *testing.T) {

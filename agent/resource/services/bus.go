@@ -151,6 +151,7 @@ func (b *bus) waitForJob(ctx context.Context, job dbus.ObjectPath, name string) 
 	poll := time.NewTicker(jobPoll)
 	defer poll.Stop()
 
+	start := time.Now()
 	for {
 		select {
 		case <-ctx.Done():
@@ -169,7 +170,8 @@ func (b *bus) waitForJob(ctx context.Context, job dbus.ObjectPath, name string) 
 				return "", err
 			}
 
-			if b.isStartOverdue(ctx, name) {
+			// The start may be from an earlier change, and get the same time again.
+			if time.Since(start) > b.startTimeout && b.isStartOverdue(ctx, name) {
 				return "", fmt.Errorf("it is still starting after %.0f seconds", b.startTimeout.Seconds())
 			}
 		}
