@@ -210,7 +210,7 @@ func (c *caseRun) cleanUp() {
 		return
 	}
 
-	c.local("site/muster.yaml", "site: differential\n")
+	c.local("site/muster.yaml", fmt.Sprintf("site: differential\nenvironments: {%s: {}}\n", c.site.Env))
 	c.muster("apply", "site", "--yes")
 }
 
@@ -230,6 +230,7 @@ func (c *caseRun) writeSite() {
 		playbookAttributes `yaml:",inline"`
 	}{Name: "site", Tree: "project", playbookAttributes: c.Attributes}
 
+	inEnvironment := ""
 	if len(c.Vault) > 0 {
 		var paths []string
 		for _, pattern := range c.Vault {
@@ -238,12 +239,15 @@ func (c *caseRun) writeSite() {
 
 		settings := "settings: {vault: !vault [" + strings.Join(paths, ", ") + "]}"
 		if c.VaultInEnvironment {
-			settings = fmt.Sprintf("environments: {%s: {%s}}", c.site.Env, settings)
+			inEnvironment = settings
+		} else {
+			site += settings + "\n"
 		}
 
-		site += settings + "\n"
 		playbook.Vault = "${vault}"
 	}
+
+	site += fmt.Sprintf("environments: {%s: {%s}}\n", c.site.Env, inEnvironment)
 
 	application, err := yaml.Marshal(map[string]any{
 		"trees":     []any{map[string]string{"name": "project", "path": projectsDir + "/" + c.id}},
