@@ -114,6 +114,10 @@ func TestWaitEndsAsSoonAsTheVerdictIsCertain(t *testing.T) {
 		"hangs":                {phases: []phase{{0, starting}}, seconds: 301, problem: stillStarting},
 		"crashes once":         {phases: crashes(1, 8), seconds: 8, problem: keepsRestarting},
 		"loops beside a peer":  {phases: crashes(99, 8), hasPeers: true, seconds: 40, problem: keepsRestarting},
+		"crashes while it starts": {
+			phases:  []phase{{0, starting + " NRestarts=1"}, {50, starting + " NRestarts=1"}, {70, starting + " NRestarts=2"}},
+			healthy: 1, seconds: 70, problem: keepsRestarting,
+		},
 		"long restart delay": {
 			phases: []phase{{0, "ActiveState=activating SubState=auto-restart"}}, seconds: 11, problem: keepsRestarting,
 		},

@@ -201,6 +201,12 @@ func (o *observation) judge(ctx context.Context, u Unit) (isFinal bool) {
 
 		// The time that the unit's own step has waited for the start counts too.
 		isLate := time.Since(o.start) > o.Timeout || (u.State == "activating" && u.Age > o.Timeout)
+
+		// A unit in a crash loop is often starting, but must not be taken for one that is migrating its data.
+		if u.Restarts > 0 {
+			isLate = u.Age > o.Timeout
+		}
+
 		if !u.isBusy() || isLate {
 			o.problem = cmp.Or(problem, "has not finished reloading or stopping")
 		}

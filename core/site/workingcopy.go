@@ -205,8 +205,12 @@ func neededFiles(tree *filetree.Tree, app *model.Application, name string) (func
 	}
 
 	return func(file string) bool {
-		isFound := loadedPath().MatchString(file) || slices.ContainsFunc(strings.Split(file, "/"), isMentioned)
-		return isCovered(file, loaded) || (isFound && !junkPath().MatchString(file))
+		parts := strings.Split(file, "/")
+		isFound := loadedPath().MatchString(file) || slices.ContainsFunc(parts, isMentioned)
+
+		// Other tools keep their state in a hidden directory, with names as common as "key".
+		isForeignState := strings.HasPrefix(file, ".") && !isMentioned(parts[0])
+		return isCovered(file, loaded) || (isFound && !isForeignState && !junkPath().MatchString(file))
 	}, "Ansible would load"
 }
 

@@ -99,8 +99,8 @@ func TestIgnoredFilesAreOmittedWhereverTheRepositoryIs(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := newProject(t,
-				".gitignore", ".envrc\n.venv\n*.pyc\n*.retry\n*~\nnotes\n.vault_pass\n.ansible/\n:odd",
-				".envrc", "x", ".vault_pass", "x", "site.retry", "x", "notes/todo", "x", ":odd", "x",
+				".gitignore", ".envrc\n.venv\n*.pyc\n*.retry\n*~\nnotes\n.vault_pass\n.ansible/\n:odd\n.tool",
+				".envrc", "x", ".vault_pass", "x", "site.retry", "x", "notes/todo", "x", ":odd", "x", ".tool/hosts", "x",
 				".venv/lib/ansible/files/a.yml", "x", "roles/old/library/__pycache__/a.pyc", "x", "vars/main.yml~", "x")
 			project := filepath.Join(dir, projectDir)
 			if err := os.MkdirAll(project+"/.ansible/roles", 0o700); err != nil {

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"encoding/base64"
 	"encoding/json"
+	"html"
 	"net/url"
 	"slices"
 	"sort"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -58,6 +60,9 @@ func New(secrets []string, options Options) *Values {
 
 		if options.Fragments {
 			pieces = appendPieces(pieces, secret, fragmentSize, 1)
+			for _, form := range embeddedFormsOf(secret) {
+				pieces = appendPieces(pieces, form, pieceSize, pieceSize/2)
+			}
 		}
 	}
 
@@ -98,6 +103,25 @@ func formsOf(secret string) []string {
 
 	slices.Sort(forms)
 	return slices.Compact(forms)
+}
+
+// embeddedFormsOf returns the ways in which a template may write a secret: escaped for XML or as ASCII, and in Base64
+// as a part of a longer string, such as USER:PASSWORD.
+func embeddedFormsOf(secret string) []string {
+	if len(secret) < fragmentSize {
+		return nil
+	}
+
+	ascii := strconv.QuoteToASCII(secret)
+	forms := []string{html.EscapeString(secret), ascii[1 : len(ascii)-1]}
+
+	// Base64 encodes groups of 3 bytes, so the secret can have three alignments.
+	for skip := range 3 {
+		rest := secret[skip:]
+		forms = append(forms, base64.StdEncoding.EncodeToString([]byte(rest[:len(rest)/3*3])))
+	}
+
+	return forms
 }
 
 // appendPieces appends substrings of size bytes that start step bytes apart and cover text. A shorter text is one

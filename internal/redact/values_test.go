@@ -151,3 +151,16 @@ func FuzzMask(f *testing.F) {
 		}
 	})
 }
+
+func TestFragmentsMaskWhatATemplateHasEncoded(t *testing.T) {
+	values := New([]string{"Zq8Lk2Vx9Rt4", "a'b\"c<ü>d"}, Options{Fragments: true})
+	for text, want := range map[string]string{
+		"dTpacThMazJWeDlSdDQ=":    "dTpa***dDQ=", // u:Zq8Lk2Vx9Rt4
+		"a&#39;b&#34;c&lt;ü&gt;d": "***",
+		`a'b\"c<\u00fc>d`:         "***",
+	} {
+		if got := values.Mask(text); got != want {
+			t.Errorf("%s is masked as %s, want %s", text, got, want)
+		}
+	}
+}

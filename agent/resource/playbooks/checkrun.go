@@ -152,8 +152,13 @@ func (c *Type) calibrate(ctx context.Context, r *record, w *wanted, ran []task) 
 		r.Uncheckable = append(r.Uncheckable, f.Source)
 	}
 
+	index := indexSubjects(r)
 	for _, f := range listFindings(r, w, result.tasks) {
-		r.AlwaysChanging = append(r.AlwaysChanging, f.Source)
+		// Someone may have edited the file since the run.
+		afterRun := index[claimKey{kindPath, f.Path}].Fingerprint
+		if afterRun == "" || afterRun == c.fingerprint(ctx, f.Path) {
+			r.AlwaysChanging = append(r.AlwaysChanging, f.Source)
+		}
 	}
 
 	r.Coverage = measureCoverage(r, w, ran, result.tasks)

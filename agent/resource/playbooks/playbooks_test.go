@@ -90,6 +90,14 @@ func TestOnlyTheOwnLinesOfAnEditedFileAreDrift(t *testing.T) {
 	waitFor("")
 }
 
+func TestEditDuringTheFirstCheckIsDrift(t *testing.T) {
+	p := newProject(t, `
+- {shell: "echo port 666 >{{ d }}/conf", when: ansible_check_mode, check_mode: false, changed_when: false, register: edit}
+- {name: Set port, lineinfile: {path: "{{ d }}/conf", regexp: ^port, line: port 22, create: true}}`)
+	p.apply()
+	p.expectDrift(`/conf: content differs (+1 −1); role demo, task "Set port"`)
+}
+
 // databaseModule manages a "database", which is a file that the agent cannot know about.
 const databaseModule = `#!/usr/bin/python
 import os

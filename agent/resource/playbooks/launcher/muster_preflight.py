@@ -48,7 +48,7 @@ class Preflight:
         self.future = {}  # see Scope
         self.notified = set()
         self.possible_groups = set()  # patterns for the groups that a group_by may add this host to
-        self.refusals = {}  # the first place of each reason
+        self.refusals = {}  # the first message for each reason in each file
 
     def run(self, path):
         """Returns the reasons to refuse a playbook."""
@@ -58,13 +58,18 @@ class Preflight:
             self.loader.set_basedir(play._included_path or playbook._basedir)
             self.attempt(play, self.check_play, play)
 
-        return [place + ": " + reason for reason, place in self.refusals.items()]
+        return list(self.refusals.values())
 
     def attempt(self, subject, check, *arguments):
         try:
             check(*arguments)
         except (Refusal, AnsibleError) as refusal:
-            self.refusals.setdefault(str(refusal).partition("\n")[0], source_of(subject))
+            reason = str(refusal).partition("\n")[0]
+            if reason.endswith("skipTags"):
+                reason += " (its tags: %s)" % (", ".join(map(str, subject.tags)) or "none")
+
+            place = source_of(subject)
+            self.refusals.setdefault((place.rpartition(":")[0], reason), place + ": " + reason)
 
     def scope_of(self, play, task, host):
         variables = self.variable_manager.get_vars(play=play, host=host, task=task)

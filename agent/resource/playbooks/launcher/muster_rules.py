@@ -54,7 +54,7 @@ def is_omitted(text):
 def check_location(path, search_path):
     """Refuses a path that is neither in the tree nor in an installed role."""
     if not any(is_below(os.path.expanduser(path), directory) for directory in [TREE, SCRATCH, *search_path]):
-        raise Refusal("it reads %s from the controller: add the file to the tree, or set remote_src" % path)
+        raise Refusal("it reads %s from the controller: add the file to the tree, and use that path" % path)
 
 
 def find_files(pattern, subdirectory, search_path):

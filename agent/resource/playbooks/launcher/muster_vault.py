@@ -44,8 +44,8 @@ def plaintext_of(vaulttext):
     secret = (JOB["vault"] or {}).get(hashlib.sha256(ciphertext).hexdigest())
     if secret is None:
         raise MissingSecret(
-            "it needs %s, which Ansible Vault has encrypted: add that file to the !vault setting of this host, and "
-            "pass the setting as the playbook's vault" % find_file(ciphertext))
+            "it needs %s, which Ansible Vault has encrypted: if this host should read that file, add it to the "
+            "!vault setting that the playbook has as vault" % find_file(ciphertext))
 
     return base64.b64decode(secret["content"])
 
