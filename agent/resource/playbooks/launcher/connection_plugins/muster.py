@@ -4,8 +4,10 @@ Ansible's local connection runs everything as root and in the playbook's directo
 relative paths other meanings.
 """
 
+import grp
 import os
 import pwd
+import re
 import shlex
 import subprocess
 
@@ -39,6 +41,45 @@ def find_account(name):
         return pwd.getpwuid(int(name.lstrip("#"))) if name.lstrip("#").isdigit() else pwd.getpwnam(name)
     except KeyError:
         return None
+
+
+def find_setting(path, pattern):
+    """Returns the first group of the first line in a file that matches a pattern, or None."""
+    try:
+        with open(path, errors="replace") as file:
+            match = re.search(pattern, file.read(), re.MULTILINE)
+    except OSError:
+        return None
+
+    return match and match[1]
+
+
+def umask_of(account):
+    """Returns the umask of a user's session, according to pam_umask(8) if the machine uses that module."""
+    module = r"^session\s.*\spam_umask\.so(.*)"
+    debian_options = find_setting("/etc/pam.d/common-session", module)
+    options = find_setting("/etc/pam.d/postlogin", module) if debian_options is None else debian_options
+    if options is None:
+        return 0o022
+
+    if explicit := re.search(r"\bumask=([0-7]+)", options):
+        return int(explicit[1], 8)
+
+    umask = int(find_setting("/etc/login.defs", r"^UMASK\s+([0-7]+)") or "022", 8)
+
+    # A user's private group gets the user's own permissions. Debian and Ubuntu do that by default.
+    has_user_groups = "usergroups" in options.split() or (debian_options is not None and "nousergroups" not in options)
+    if has_user_groups and account.pw_uid != 0 and has_private_group(account):
+        umask = (umask & ~0o070) | ((umask >> 3) & 0o070)
+
+    return umask
+
+
+def has_private_group(account):
+    try:
+        return grp.getgrgid(account.pw_gid).gr_name == account.pw_name
+    except KeyError:
+        return False
 
 
 def account_environment(account):
@@ -131,8 +172,8 @@ class Connection(ConnectionBase):
                 directory = account.pw_dir
 
         done = subprocess.run(
-            shell + ["-c", cmd], input=in_data or b"", capture_output=True, check=False, env=env, umask=0o022,
-            cwd=directory if os.path.isdir(directory) else "/",
+            shell + ["-c", cmd], input=in_data or b"", capture_output=True, check=False, env=env,
+            umask=umask_of(account), cwd=directory if os.path.isdir(directory) else "/",
             user=account.pw_uid, group=account.pw_gid, extra_groups=os.getgrouplist(account.pw_name, account.pw_gid))
         return done.returncode, done.stdout, done.stderr
 
