@@ -86,8 +86,9 @@ func ReadWorkingCopy(base, dir string, app *model.Application, name string) (*fi
 	}
 
 	if len(missed) > 0 {
-		return nil, fmt.Errorf(`Muster uploads nothing that Git ignores, but %s %s: add each path to the tree's `+
-			`"include", or move it out of the tree`, consequence, model.FirstNames(slices.Compact(missed), maxNamedFiles))
+		return nil, fmt.Errorf(`files that Git ignores are not uploaded, but %s %s: add each path to the `+
+			`tree's "include", or move it out of the tree`,
+			consequence, model.FirstNames(slices.Compact(missed), maxNamedFiles))
 	}
 
 	return tree, nil

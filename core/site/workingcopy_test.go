@@ -154,7 +154,7 @@ func TestIgnoredFileThatAnsibleWouldLoadIsRefusedUntilItIsIncluded(t *testing.T)
 	} {
 		dir := newProject(t, ".gitignore", "/"+ignored, file, "x",
 			"ansible.cfg", "[defaults]\nroles_path = ./galaxy:.ansible/more\n")
-		expectRefusal(t, dir, "Muster uploads nothing that Git ignores, but Ansible would load "+ignored+": add each")
+		expectRefusal(t, dir, "files that Git ignores are not uploaded, but Ansible would load "+ignored+": add each")
 
 		declareTree(t, dir, ignored, withPlaybook)
 		if got := uploaded(dir); !strings.Contains(got, " "+file) || strings.Contains(got, "ignores") {
