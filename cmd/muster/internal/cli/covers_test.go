@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -186,7 +187,7 @@ func commandLines(file string) map[string]string {
 	}
 
 	lines["trees.content.show"] = "muster app show a --download-tree x"
-	lines["trees.content.set"] = "muster app edit a --upload-tree x=" + file
+	lines["trees.content.set"] = "muster app edit a --upload-tree x=" + filepath.Dir(file)
 	for row, line := range lines {
 		if strings.Contains(line, " edit x") {
 			lines[row] += " -f " + file
