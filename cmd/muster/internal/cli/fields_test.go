@@ -28,6 +28,7 @@ func fieldsWithoutEffect() map[string]string {
 		".stages.pipeline":             exported, ".steps.stage": exported,
 		".revisions":           "a read-only report, which is absent unless the host is ahead or behind",
 		".template.parameters": "ComodIT's exports have it, and the reference says that it has no meaning",
+		".trees.include":       "it selects files while the directory is read, and the reference says that only those are compared",
 	}
 }
 
