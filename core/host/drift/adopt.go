@@ -175,7 +175,7 @@ func (p *Proposal) edit() error {
 	return nil
 }
 
-// hasPlainState is like model.IsPlain, but ignores a file's validation, which is no part of the state to adopt.
+// hasPlainState is like model.IsPlain, but ignores a file's validation, because adopting never changes that.
 func hasPlainState(res model.Resource) bool {
 	if file, ok := res.(*model.File); ok {
 		unvalidated := *file
