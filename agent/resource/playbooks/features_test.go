@@ -25,6 +25,9 @@ const featuresLayout = `<!-- Generated from agent/resource/playbooks/testdata/fe
 
 This page lists how each feature of Ansible behaves in a [playbook that Muster runs](ansible.md).
 
+Tests compare most of them with a controller. These are untested: become_method, become_flags, gather_timeout, timeout,
+collections, diff and shell plugins, and the refusals of synchronize, max_fail_percentage and delegate_facts.
+
 ## Refused
 
 | The playbook uses | What to do |
