@@ -118,7 +118,8 @@ const accountsDelay = time.Second
 
 // namesAccount reports whether a resource may name a user or a group.
 func namesAccount(x expectation) bool {
-	return slices.ContainsFunc([]string{`"owner":`, `"group":`, `"groups":`, `"user":`}, func(name string) bool {
+	attributes := []string{`"owner":`, `"group":`, `"loginGroup":`, `"groups":`, `"user":`}
+	return slices.ContainsFunc(attributes, func(name string) bool {
 		return bytes.Contains(x.Want, []byte(name))
 	})
 }

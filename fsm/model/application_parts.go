@@ -1,6 +1,10 @@
 package model
 
-import "encoding/json"
+import (
+	"encoding/json"
+
+	"github.com/muster-hq/muster/internal/resourcetype"
+)
 
 // Documents of these types are returned as they were given, including unknown fields and empty values
 // (contract section 3.5), so they embed preserved.
@@ -154,48 +158,7 @@ type Directory struct {
 type UserResource struct {
 	// Name is the login name. It is required.
 	Name string `json:"name"`
-	// Password is the password hash, as in shadow(5). `!` disables the password, but not SSH keys.
-	Password string `json:"password"`
-	// KeepPassword is whether to set `password` only while the account has none, so that the user can change it.
-	KeepPassword bool `json:"keepPassword,omitempty"`
-	// LoginGroup is the name or ID of the primary group. By default, the host chooses it.
-	LoginGroup string `json:"loginGroup"`
-	// Groups is the complete list of additional groups, so `[]` removes the user from all of them. By default, the
-	// groups are left unchanged.
-	Groups []string `json:"groups"`
-	// UID is the user ID. By default, the host chooses it.
-	UID *int `json:"uid"`
-	// GID is the ID of the primary group, if `loginGroup` is empty.
-	GID *int `json:"gid"`
-	// Home is the absolute path of the home directory. By default, the host chooses it.
-	Home string `json:"home"`
-	// FullName is the user's full name.
-	FullName string `json:"fullName"`
-	// Shell is the path of the login shell. By default, the host chooses it.
-	Shell string `json:"shell"`
-	// System is whether to create a system user.
-	System bool `json:"system"`
-	// CreateHome is whether to create the home directory, and to move it when `home` changes. The default is true,
-	// except for system users.
-	CreateHome *bool `json:"createHome"`
-
-	// AccountLocked is whether to refuse all logins, including with SSH keys. By default, a lock is left unchanged.
-	AccountLocked *bool `json:"accountLocked,omitempty"`
-	// Expires is the first day on which the user can no longer log in, such as `2031-12-31`, or `never`.
-	Expires string `json:"expires,omitempty"`
-	// PasswordMaxDays is the number of days after which the user must change the password, or -1 for no limit.
-	PasswordMaxDays *int `json:"passwordMaxDays,omitempty"`
-	// PasswordMinDays is the number of days before the user can change the password again, or -1 for no limit.
-	PasswordMinDays *int `json:"passwordMinDays,omitempty"`
-	// PasswordWarnDays is the number of days for which the user is warned before the password expires, or -1 for none.
-	PasswordWarnDays *int `json:"passwordWarnDays,omitempty"`
-	// PasswordInactiveDays is the number of days for which an expired password can still be changed at login, or -1 for
-	// no limit.
-	PasswordInactiveDays *int `json:"passwordInactiveDays,omitempty"`
-
-	// Ensure is `present`, or `absent` to remove the user until the application is uninstalled. The default is
-	// `present`.
-	Ensure string `json:"ensure,omitempty"`
+	resourcetype.User
 	Handling
 	Declaration
 

@@ -6,7 +6,6 @@ import (
 	"path"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/muster-hq/muster/internal/pattern"
@@ -186,27 +185,18 @@ func (d *Directory) validate(c *checker) {
 	c.unique("path", path.Clean(d.Path))
 }
 
+// attributes validates the attributes of a resource with the agent's own rules. kind names the resource type.
+func (c *checker) attributes(kind, name string, attributes resourcetype.Validator) {
+	if name == "" {
+		c.fail("%s: name is missing: specify one", kind)
+	} else if err := resourcetype.Validate(name, attributes); err != nil {
+		c.fail("%s %.80q: %v", kind, name, err)
+	}
+}
+
 func (u *UserResource) validate(c *checker) {
-	c.machineName("user", u.Name, accountName(), accountLetters)
-	for _, group := range append([]string{u.LoginGroup}, u.Groups...) {
-		if _, err := strconv.ParseUint(group, 10, 32); group != "" && err != nil {
-			c.machineName("group of user "+u.Name, group, accountName(), accountLetters)
-		}
-	}
-
+	c.attributes("user", u.Name, &u.User)
 	c.unique("user", u.Name)
-	c.ensure("user", u.Name, u.Ensure)
-	if u.Home != "" {
-		c.check(checkPath("user", u.Name, "home", u.Home))
-	}
-
-	if strings.ContainsAny(u.FullName+u.Shell+u.Password+u.Home, ":\n") {
-		c.fail("user %q: full name, shell, home and password cannot contain a colon or a line end", u.Name)
-	}
-
-	c.number("user", u.Name, "uid", u.UID)
-	c.number("user", u.Name, "gid", u.GID)
-	u.validateLogin(c)
 }
 
 func (g *GroupResource) validate(c *checker) {

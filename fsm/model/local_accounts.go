@@ -4,12 +4,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-
-	"github.com/muster-hq/muster/internal/resourcetype"
 )
-
-// maxPasswordDays is the highest value of the fields for password aging.
-const maxPasswordDays = 99999
 
 // declaresGroups reports whether the user's additional groups are managed. ComodIT's clients send an empty list for a
 // field that is not set, so it means "no groups" only in format 2.
@@ -51,24 +46,6 @@ func (u *UserResource) format2Field() string {
 	}
 
 	return ""
-}
-
-// validateLogin checks the fields that limit when the user can log in.
-func (u *UserResource) validateLogin(c *checker) {
-	if _, err := resourcetype.ExpiryDay(u.Expires); u.Expires != "" && err != nil {
-		c.fail("user %q: %v", u.Name, err)
-	}
-
-	if u.Name == "root" && u.AccountLocked != nil && *u.AccountLocked {
-		c.fail(`user "root": accountLocked would also stop root's cron jobs: to disable its password, set password to "!"`)
-	}
-
-	aging := u.passwordAging()
-	for _, name := range slices.Sorted(maps.Keys(aging)) {
-		if days := aging[name]; days < -1 || days > maxPasswordDays {
-			c.fail("user %q: %s is %d: specify 0 to %d days, or -1 for no limit", u.Name, name, days, maxPasswordDays)
-		}
-	}
 }
 
 // validateMemberships reports users and groups that disagree about a membership, because each would undo the other.
@@ -124,7 +101,7 @@ func (a *Application) groupsOfUsers() map[string]bool {
 	named := map[string]bool{}
 	for i := range a.Users {
 		if u := &a.Users[i]; u.Ensure != Absent {
-			named[u.Login()] = true
+			named[u.PrimaryGroup()] = true
 			for _, group := range u.Groups {
 				named[group] = true
 			}

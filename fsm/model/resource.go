@@ -3,7 +3,9 @@ package model
 import (
 	"cmp"
 	"path"
-	"strconv"
+	"reflect"
+
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Resource is a part of an application that agents apply on machines. docs/develop/adding.md
@@ -22,6 +24,26 @@ type Resource interface {
 
 // ResourceRef names a resource: its type, its key there, and its name in the application.
 type ResourceRef struct{ Type, Key, Name string }
+
+// declaredFields returns the fields of the struct that v points to by their JSON names, with pointers dereferenced. It
+// omits the fields that are not set, so that the agent leaves them alone.
+func declaredFields(v any) map[string]any {
+	set := map[string]any{}
+	for _, f := range fieldsOf(make([]field, 0, 32), reflect.ValueOf(v).Elem()) {
+		if !f.value.IsZero() {
+			set[f.name] = reflect.Indirect(f.value).Interface()
+		}
+	}
+
+	return set
+}
+
+// ensured is like declaredFields for attributes that include "ensure", and fills in its default.
+func ensured(attributes any) map[string]any {
+	want := declaredFields(attributes)
+	want["ensure"] = cmp.Or(want["ensure"], "present")
+	return want
+}
 
 // present returns the desired attributes of a resource that should exist: "ensure": "present", and the attributes that
 // are set. Unset attributes are omitted so that the agent leaves them alone.
@@ -86,38 +108,16 @@ func (u *UserResource) Apply() (string, map[string]any) {
 		return removal("user " + u.Name)
 	}
 
-	want := present(map[string]any{
-		"uid":           u.UID,
-		"group":         u.Login(),
-		"home":          u.Home,
-		"shell":         u.Shell,
-		"gecos":         u.FullName,
-		"system":        u.System,
-		"createHome":    u.CreateHome,
-		"passwordHash":  u.Password,
-		"keepPassword":  u.KeepPassword,
-		"accountLocked": u.AccountLocked,
-		"expires":       u.Expires,
-	})
-
-	if u.declaresGroups() {
-		want["groups"] = u.Groups
+	// Applications that share a user are compared by their attributes, so each value has only one spelling.
+	user := u.User
+	user.UID = resourcetype.ManagedID(u.UID)
+	user.LoginGroup = u.PrimaryGroup()
+	user.GID = nil
+	if !u.declaresGroups() {
+		user.Groups = nil
 	}
 
-	for name, days := range u.passwordAging() {
-		want[name] = days
-	}
-
-	return "Create user " + u.Name, want
-}
-
-// Login returns the name or number of the user's login group, or "".
-func (u *UserResource) Login() string {
-	if u.LoginGroup == "" && u.GID != nil && *u.GID >= 0 {
-		return strconv.Itoa(*u.GID)
-	}
-
-	return u.LoginGroup
+	return "Create user " + u.Name, ensured(&user)
 }
 
 func (r *Repository) Ref() ResourceRef { return ResourceRef{TypeRepositories, r.Name, r.Name} }

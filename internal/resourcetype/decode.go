@@ -16,32 +16,42 @@ import (
 	"github.com/muster-hq/muster/internal/typo"
 )
 
-// Decode decodes want, the desired attributes of a resource, and validates them. It also verifies that they belong to
-// the resource with the given id.
-func Decode(id string, want json.RawMessage, into Attributes) error {
+// Decode decodes want, the desired attributes of a resource, and validates them. If they determine an id, it also
+// verifies that they belong to the resource with the given id.
+func Decode(id string, want json.RawMessage, into Validator) error {
 	if err := Unmarshal(want, into); err != nil {
 		return err
 	}
 
-	if err := checkTags(reflect.ValueOf(into)); err != nil {
+	if err := Validate(id, into); err != nil {
 		return err
 	}
 
-	if err := into.Validate(id); err != nil {
-		return err
+	attributes, hasID := into.(Attributes)
+	if !hasID {
+		return nil
 	}
 
 	// The id may contain the resource's name, which is unknown here. Use NUL as a placeholder for the name, and compare
 	// only the parts around it.
-	before, after, named := strings.Cut(into.ID("\x00"), "\x00")
+	before, after, named := strings.Cut(attributes.ID("\x00"), "\x00")
 	if rest, ok := strings.CutPrefix(id, before); !ok || !strings.HasSuffix(rest, after) || (!named && rest != "") {
-		return fmt.Errorf("the attributes describe %q, not %q", into.ID("NAME"), id)
+		return fmt.Errorf("the attributes describe %q, not %q", attributes.ID("NAME"), id)
 	}
 
 	return nil
 }
 
-// checkTags recursively enforces the struct tags in v: required fields must be set, and enums must have a listed value.
+// Validate checks the attributes of the resource with the given id against their tags and their type's own rules.
+func Validate(id string, attributes Validator) error {
+	if err := checkTags(reflect.ValueOf(attributes)); err != nil {
+		return err
+	}
+
+	return attributes.Validate(id)
+}
+
+// checkTags recursively enforces the struct tags in v: required fields, enums and ranges.
 func checkTags(v reflect.Value) error {
 	v = reflect.Indirect(v)
 	switch v.Kind() {
@@ -77,7 +87,37 @@ func checkField(field reflect.StructField, value reflect.Value) error {
 			name, value.String(), strings.ReplaceAll(allowed, ",", ", "))
 	}
 
+	if lowest, highest, ok := RangeOf(field); ok && !value.IsZero() {
+		if number := reflect.Indirect(value).Int(); number < lowest || number > highest {
+			return fmt.Errorf("%s is %d, which is out of range: specify %d to %d", name, number, lowest, highest)
+		}
+	}
+
 	return checkTags(value)
+}
+
+// RangeOf returns the limits of an attribute that is a number, or false if it has none.
+func RangeOf(field reflect.StructField) (lowest, highest int64, ok bool) {
+	limits, ok := field.Tag.Lookup("range")
+	if ok {
+		_, _ = fmt.Sscanf(limits, "%d,%d", &lowest, &highest) // a wrong tag shows in the generated schema
+	}
+
+	return lowest, highest, ok
+}
+
+// Adoptable returns pointers to the attributes with the tag adopt, by their names in drift reports. resource points to
+// a struct that embeds the attributes.
+func Adoptable(resource any) map[string]any {
+	pointers := map[string]any{}
+	v := reflect.ValueOf(resource).Elem()
+	for _, field := range reflect.VisibleFields(v.Type()) {
+		if name := field.Tag.Get("adopt"); name != "" {
+			pointers[name] = v.FieldByIndex(field.Index).Addr().Interface()
+		}
+	}
+
+	return pointers
 }
 
 // checkPath returns an error unless name is an absolute, clean path other than "/". Unclean paths are rejected instead

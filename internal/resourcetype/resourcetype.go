@@ -1,12 +1,21 @@
-// Package resourcetype defines and validates the attributes of the resources that an application lists under
-// "resources". Each has a type, such as links or mounts. The server and the agent both validate with this package, so
-// the API rejects whatever an agent would reject. The package never touches a machine.
+// Package resourcetype declares and validates the attributes of all resource types except files. The server and the
+// agent share these declarations, so the API rejects whatever an agent would reject. The package never touches a
+// machine.
 //
-// Each resource type has a struct of attributes, from which its JSON schema and its reference page are generated. A
-// field's comment is its documentation, and a field is required unless its json tag has omitempty. The tag enum lists
-// the allowed values, and id:"true" makes the field part of the resource's id. An attribute tagged secret:"true" must
-// come from a setting and is never shown. An attribute tagged script:"true" is never rendered as a template. An
-// attribute tagged exposed:"true" is visible to all users of the machine, so it must not read a secret.
+// Each resource type has a struct of attributes, from which its JSON Schema, its reference page and its form in the
+// browser are generated. A field's comment is its documentation, and a field is required unless its json tag has
+// omitempty or omitzero. Other tags say more:
+//
+//   - enum lists the allowed values, and range has the lowest and the highest number.
+//   - id:"true" makes the attribute part of the resource's id.
+//   - secret:"true" hides the value. Except for a user's password, it must come from a setting.
+//   - script:"true" means that the attribute is never rendered as a template.
+//   - exposed:"true" means that all users of the machine can see the value, so it must not read a secret.
+//   - adopt has the name of the attribute in drift reports, and allows copying the reported value into the
+//     application. Only the types without a Definition need it.
+//
+// An application lists users, groups, directories, repositories, packages and services separately. All other types
+// share the list "resources", and have a Definition.
 package resourcetype
 
 import "strings"
@@ -22,14 +31,19 @@ const Incomplete = "incomplete"
 // Differs is a key in an observed state. Its value explains a difference that no attribute expresses.
 const Differs = "differs"
 
-// Attributes is a pointer to the attributes of one resource.
+// Validator is a pointer to the attributes of one resource.
+type Validator interface {
+	// Validate returns an error that names the wrong attribute and says what to change. The error repeats no value that
+	// may be secret.
+	Validate(id string) error
+}
+
+// Attributes is a Validator for a resource type with a Definition.
 type Attributes interface {
 	// ID returns the id of the resource on a machine. It depends only on the fields that are tagged id, and on the name of
 	// the resource in its application. Resources that would undo each other have the same id.
 	ID(name string) string
-	// Validate returns an error that names the wrong attribute and says what to change. The error repeats no value that
-	// may be secret.
-	Validate(id string) error
+	Validator
 }
 
 // Definition describes a resource type.

@@ -87,15 +87,15 @@ func testBusyBoxChanges(t *testing.T, u *users.Type, g *groups.Type) {
 
 	resourcetest.Run(t, u, resourcetest.Case{
 		ID:       "web",
-		Want:     `{"uid":4001,"home":"/srv/a/web","shell":"/bin/sh","gecos":"-x","groups":["adm","mail"],"passwordHash":"$6$a$b"}`,
-		Other:    `{"groups":["mail","news"],"passwordHash":"$6$a$c"}`,
+		Want:     `{"uid":4001,"home":"/srv/a/web","shell":"/bin/sh","fullName":"-x","groups":["adm","mail"],"password":"$6$a$b"}`,
+		Other:    `{"groups":["mail","news"],"password":"$6$a$c"}`,
 		Absent:   `{"ensure":"absent"}`,
 		Snapshot: snapshot,
 		Slow:     true,
 	})
 
 	apply(t, u, "service", `{"system":true}`, "")
-	apply(t, u, "visitor", `{"home":"/opt","group":"8"}`, "")
+	apply(t, u, "visitor", `{"home":"/opt","loginGroup":"8"}`, "")
 	if got := shell(t, "id -gn service visitor; stat -c %u /opt /srv/a/web"); got != "service\nmail\n0\n4001\n" {
 		t.Errorf("groups and owners of homes:\n%s", got)
 	}

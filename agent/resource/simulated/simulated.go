@@ -137,7 +137,7 @@ func (s *fakeType) Read(_ context.Context, id string) (resource.State, error) {
 	}
 
 	for k, v := range item {
-		if k != "passwordHash" {
+		if k != "password" {
 			out[k] = v
 		}
 	}
@@ -232,8 +232,8 @@ func (s *fakeType) compare(
 
 		next[key] = value
 		switch {
-		case key == "passwordHash":
-			d.Add(key, "***", "***")
+		case key == "password":
+			d.Add("passwordHash", "***", "***")
 		case isService && item[key] == nil:
 			d.Add(key, value, false)
 		// A new item differs only in its existence, which was added above.

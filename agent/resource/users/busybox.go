@@ -51,7 +51,7 @@ func (b busyBox) add(ctx context.Context, id string, p plan) error {
 
 	// -D sets no password, and -g is the GECOS field. Below, -H creates no home, -S makes a system user, and -G names the
 	// primary group.
-	argv := []string{"adduser", "-D", "-h", home, "-g", p.Gecos}
+	argv := []string{"adduser", "-D", "-h", home, "-g", p.FullName}
 	createHome, err := b.prepareHome(p, home)
 	if err != nil {
 		return err
@@ -128,7 +128,7 @@ func (b busyBox) primaryGroup(ctx context.Context, id string, p plan) (string, e
 
 	switch {
 	case p.gid >= 0:
-		return p.Group, nil
+		return p.PrimaryGroup(), nil
 	case p.System:
 		return id, b.tool(ctx, nil, "addgroup", "-S", id)
 	case numberTaken:

@@ -61,8 +61,8 @@ func TestShadowTools(t *testing.T) {
 
 	resourcetest.Run(t, c, resourcetest.Case{
 		ID:       "alice",
-		Want:     `{"uid":4321,"group":"staff2","groups":["extra","games"],"home":"/srv/alice","shell":"/bin/sh","gecos":"Alice A.","passwordHash":"` + hash1 + `"}`,
-		Other:    `{"uid":4322,"group":"extra","groups":["games"],"home":"/srv/al","shell":"/bin/bash","gecos":"Al","passwordHash":"` + hash2 + `"}`,
+		Want:     `{"uid":4321,"loginGroup":"staff2","groups":["extra","games"],"home":"/srv/alice","shell":"/bin/sh","fullName":"Alice A.","password":"` + hash1 + `"}`,
+		Other:    `{"uid":4322,"loginGroup":"extra","groups":["games"],"home":"/srv/al","shell":"/bin/bash","fullName":"Al","password":"` + hash2 + `"}`,
 		Absent:   `{"ensure":"absent"}`,
 		Snapshot: snapshot,
 		Slow:     true,

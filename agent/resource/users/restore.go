@@ -47,7 +47,7 @@ func (c *Type) Record(
 
 	o, err := resource.Found(a)
 	o.Exists = exists
-	if !exists && (plan{Want: w}).managesHome() {
+	if !exists && (plan{User: w}).managesHome() {
 		o.Dir = cmp.Or(w.Home, "/home/"+id)
 	}
 
@@ -140,7 +140,7 @@ func (c *Type) recreate(ctx context.Context, tools tools, id string, old account
 		name := old.Group
 
 		// The record has only a number if the group was missing then too.
-		if !nameForm.MatchString(name) {
+		if resourcetype.CheckAccountName("group", name) != nil {
 			name = id
 		}
 
@@ -177,8 +177,14 @@ func (c *Type) addAgain(ctx context.Context, tools tools, id string, old account
 	}
 
 	p := plan{
-		gid:  old.GID,
-		Want: Want{UID: &old.UID, Home: old.Home, Shell: old.Shell, Gecos: old.Gecos, CreateHome: new(false)},
+		gid: old.GID,
+		User: resourcetype.User{
+			UID:        &old.UID,
+			Home:       old.Home,
+			Shell:      old.Shell,
+			FullName:   old.Gecos,
+			CreateHome: new(false),
+		},
 	}
 
 	for _, g := range groups {
@@ -207,12 +213,12 @@ func (c *Type) planAttributes(id string, r resource.Release, old, current accoun
 	}
 
 	differs := map[string]bool{
-		"uid":    old.UID != current.UID,
-		"group":  old.GID != current.GID,
-		"groups": !slices.Equal(old.Groups, current.Groups),
-		"home":   old.Home != current.Home,
-		"shell":  old.Shell != current.Shell,
-		"gecos":  old.Gecos != current.Gecos,
+		"uid":        old.UID != current.UID,
+		"loginGroup": old.GID != current.GID,
+		"groups":     !slices.Equal(old.Groups, current.Groups),
+		"home":       old.Home != current.Home,
+		"shell":      old.Shell != current.Shell,
+		"fullName":   old.Gecos != current.Gecos,
 	}
 
 	maps.DeleteFunc(differs, func(attribute string, differs bool) bool { return !differs || !r.Declares(attribute) })
@@ -227,20 +233,21 @@ func (c *Type) planAttributes(id string, r resource.Release, old, current accoun
 		return resource.Unchanged(), err
 	}
 
-	// modify looks only at the keys of the Diff, in which the home is called "dir".
+	// modify looks only at the keys of the Diff, which are the names of passwd(5).
+	reported := map[string]string{"home": "dir", "loginGroup": "group", "fullName": "gecos"}
 	var d resource.Diff
 	for attribute := range differs {
-		d.Add(strings.Replace(attribute, "home", "dir", 1), nil, nil)
+		d.Add(cmp.Or(reported[attribute], attribute), nil, nil)
 	}
 
 	p := plan{
 		gid:    old.GID,
 		groups: old.Groups,
-		Want: Want{
+		User: resourcetype.User{
 			UID:        &old.UID,
 			Home:       old.Home,
 			Shell:      old.Shell,
-			Gecos:      old.Gecos,
+			FullName:   old.Gecos,
 			CreateHome: &old.HasHome,
 		},
 	}
@@ -270,7 +277,7 @@ func restoredShadow(r resource.Release, old, current sys.Shadow) sys.Shadow {
 	// With keepPassword, the agent has not replaced a password that the account had.
 	keptPassword := r.Declares("keepPassword") && hasPassword(old.Hash)
 	switch {
-	case r.Declares("passwordHash") && !keptPassword:
+	case r.Declares("password") && !keptPassword:
 		restored.Hash = old.Hash
 	case !r.Declares("accountLocked"):
 	case isPasswordLocked(old.Hash):
@@ -279,8 +286,8 @@ func restoredShadow(r resource.Release, old, current sys.Shadow) sys.Shadow {
 		restored.Hash = unlockedHash(current.Hash)
 	}
 
-	original := agingFields(Want{}, &old)
-	for i, field := range agingFields(Want{}, &restored) {
+	original := agingFields(resourcetype.User{}, &old)
+	for i, field := range agingFields(resourcetype.User{}, &restored) {
 		if r.Declares(field.attribute) {
 			*field.value = *original[i].value
 		}

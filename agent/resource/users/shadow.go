@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"strconv"
 	"strings"
 
@@ -26,7 +25,7 @@ type agingField struct {
 }
 
 // agingFields pairs the declared values in w with the fields of s.
-func agingFields(w Want, s *sys.Shadow) []agingField {
+func agingFields(w resourcetype.User, s *sys.Shadow) []agingField {
 	return []agingField{
 		{"passwordMinDays", "--mindays", w.PasswordMinDays, &s.MinDays},
 		{"passwordMaxDays", "--maxdays", w.PasswordMaxDays, &s.MaxDays},
@@ -34,27 +33,6 @@ func agingFields(w Want, s *sys.Shadow) []agingField {
 		{"passwordInactiveDays", "--inactive", w.PasswordInactiveDays, &s.InactiveDays},
 	}
 }
-
-// validateShadowFields checks the attributes that limit when the user id can log in.
-func (w Want) validateShadowFields(id string) error {
-	if _, err := resourcetype.ExpiryDay(w.Expires); w.Expires != "" && err != nil {
-		return err
-	}
-
-	if id == "root" && w.locks() {
-		return errors.New("accountLocked would also stop root's cron jobs; disable its password instead")
-	}
-
-	for _, field := range agingFields(w, &sys.Shadow{}) {
-		if field.want != nil && *field.want < -1 {
-			return fmt.Errorf("%s is %d; specify a number of days, or -1 for no limit", field.attribute, *field.want)
-		}
-	}
-
-	return nil
-}
-
-func (w Want) locks() bool { return w.AccountLocked != nil && *w.AccountLocked }
 
 func isPasswordLocked(hash string) bool {
 	return strings.HasPrefix(hash, "!") || strings.HasPrefix(hash, "*")
@@ -81,7 +59,7 @@ func unlockedHash(hash string) string {
 }
 
 // planShadow returns a user's entry in /etc/shadow, and the entry that w asks for.
-func (c *Type) planShadow(id string, w Want) (current, desired sys.Shadow, err error) {
+func (c *Type) planShadow(id string, w resourcetype.User) (current, desired sys.Shadow, err error) {
 	current, err = c.sys.Shadow(id)
 	registry, registryErr := accounts.ReadRegistry(c.sys)
 	if err := errors.Join(err, registryErr); err != nil {
@@ -100,11 +78,11 @@ func (c *Type) planShadow(id string, w Want) (current, desired sys.Shadow, err e
 		}
 	}
 
-	return current, w.applyTo(desired), nil
+	return current, withAttributes(desired, w), nil
 }
 
-// applyTo returns s with the declared attributes.
-func (w Want) applyTo(s sys.Shadow) sys.Shadow {
+// withAttributes returns s with the attributes that w declares.
+func withAttributes(s sys.Shadow, w resourcetype.User) sys.Shadow {
 	if w.AccountLocked != nil && !*w.AccountLocked {
 		s.Hash = unlockedHash(s.Hash)
 		if s.Expiry == expired {
@@ -112,15 +90,15 @@ func (w Want) applyTo(s sys.Shadow) sys.Shadow {
 		}
 	}
 
-	if w.PasswordHash != "" && !(w.KeepPassword && hasPassword(s.Hash)) {
-		s.Hash = w.PasswordHash
+	if w.Password != "" && !(w.KeepPassword && hasPassword(s.Hash)) {
+		s.Hash = w.Password
 	}
 
 	if w.Expires != "" {
 		s.Expiry, _ = resourcetype.ExpiryDay(w.Expires) // parse has validated it
 	}
 
-	if w.locks() {
+	if w.IsLocked() {
 		s.Hash = lockedHash(s.Hash)
 		s.Expiry = expired
 	}
@@ -157,8 +135,8 @@ func compareShadow(d *resource.Diff, current, desired sys.Shadow) {
 		return number
 	}
 
-	found := agingFields(Want{}, &current)
-	for i, field := range agingFields(Want{}, &desired) {
+	found := agingFields(resourcetype.User{}, &current)
+	for i, field := range agingFields(resourcetype.User{}, &desired) {
 		if *field.value != *found[i].value {
 			d.Add(field.attribute, days(field), days(found[i]))
 		}
@@ -166,7 +144,7 @@ func compareShadow(d *resource.Diff, current, desired sys.Shadow) {
 }
 
 // applyShadow gives an existing account the entry that w asks for. A lock that is in place of a removal ends.
-func (c *Type) applyShadow(ctx context.Context, t tools, id string, w Want) error {
+func (c *Type) applyShadow(ctx context.Context, t tools, id string, w resourcetype.User) error {
 	current, desired, err := c.planShadow(id, w)
 	if err != nil {
 		return err
@@ -176,7 +154,7 @@ func (c *Type) applyShadow(ctx context.Context, t tools, id string, w Want) erro
 		return err
 	}
 
-	if w.locks() {
+	if w.IsLocked() {
 		u, _, err := c.sys.LookupUser(ctx, id)
 		if err != nil {
 			return err
@@ -197,8 +175,8 @@ func (c *Type) setShadow(ctx context.Context, t tools, id string, from, to sys.S
 		flags = append(flags, "--expiredate", cmp.Or(to.Expiry, "-1"))
 	}
 
-	old := agingFields(Want{}, &from)
-	for i, field := range agingFields(Want{}, &to) {
+	old := agingFields(resourcetype.User{}, &from)
+	for i, field := range agingFields(resourcetype.User{}, &to) {
 		if *field.value != *old[i].value {
 			flags = append(flags, field.flag, cmp.Or(*field.value, "-1"))
 		}

@@ -94,7 +94,7 @@ func (p plan) common() []string {
 	for _, a := range []struct{ flag, value string }{
 		{"--home-dir", p.Home},
 		{"--shell", p.Shell},
-		{"--comment", p.Gecos},
+		{"--comment", p.FullName},
 	} {
 		if a.value != "" {
 			argv = append(argv, a.flag, a.value)
@@ -126,7 +126,7 @@ func (c shadow) modify(ctx context.Context, id string, p plan, old sys.User, d r
 		{"groups", "--groups", strings.Join(p.groups, ",")},
 		{"dir", "--home", p.Home},
 		{"shell", "--shell", p.Shell},
-		{"gecos", "--comment", p.Gecos},
+		{"gecos", "--comment", p.FullName},
 	} {
 		if differs(a.key) {
 			argv = append(argv, a.flag, a.value)

@@ -11,11 +11,11 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/accounts"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // System is the part of the machine that the resource type uses.
@@ -44,142 +44,29 @@ func New(s System, _ Options) *Type { return &Type{sys: s} }
 // Name returns "users".
 func (c *Type) Name() string { return "users" }
 
-// Want holds the attributes that an application can declare. An empty string and a UID of -1 leave the
-// attribute unmanaged.
-type Want struct {
-	// Ensure is "present" or "absent". Absent keeps the home directory.
-	Ensure string `json:"ensure"`
-	UID    *int   `json:"uid"`
-	// Group is the primary group, by name or number. Groups are exactly the other groups, unless it is nil.
-	Group  string   `json:"group"`
-	Groups NameList `json:"groups"`
-	Home   string   `json:"home"`
-	Shell  string   `json:"shell"`
-	Gecos  string   `json:"gecos"`
-	// System applies only when the account is created. CreateHome says whether a new home directory is created, and
-	// a changed one moved. It defaults to true unless System is set.
-	System     bool  `json:"system"`
-	CreateHome *bool `json:"createHome"`
-	// PasswordHash is in the format of crypt(5); "*" or "!" lock the password. A plain password is refused.
-	PasswordHash string `json:"passwordHash"`
-	// KeepPassword sets PasswordHash only while the account has no password.
-	KeepPassword bool `json:"keepPassword"`
-	// AccountLocked says that the account has expired and its password is locked.
-	AccountLocked *bool `json:"accountLocked"`
-	// Expires is a date or "never". It has no effect while the account is locked.
-	Expires string `json:"expires"`
-	// These are the fields of shadow(5) for password aging. -1 empties a field.
-	PasswordMinDays      *int `json:"passwordMinDays"`
-	PasswordMaxDays      *int `json:"passwordMaxDays"`
-	PasswordWarnDays     *int `json:"passwordWarnDays"`
-	PasswordInactiveDays *int `json:"passwordInactiveDays"`
-}
-
-// NameList is a list of names. In JSON it is an array, or a comma-separated string.
-type NameList []string
-
-// UnmarshalJSON implements json.Unmarshaler.
-func (l *NameList) UnmarshalJSON(b []byte) error {
-	var text string
-	if json.Unmarshal(b, &text) == nil {
-		for name := range strings.SplitSeq(text, ",") {
-			name = strings.TrimSpace(name)
-			if name != "" {
-				*l = append(*l, name)
-			}
-		}
-
-		return nil
-	}
-
-	return json.Unmarshal(b, (*[]string)(l))
-}
-
-const maxID = 1<<32 - 2
-
-var (
-	// nameForm matches the names that Debian's tools accept without --force, and also capital letters.
-	nameForm = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`)
-	hashForm = regexp.MustCompile(`^([!*]+|!?\$[0-9a-z]+\$[./A-Za-z0-9$=,+-]+)$`)
-)
+var hashForm = regexp.MustCompile(`^([!*]+|!?\$[0-9a-z]+\$[./A-Za-z0-9$=,+-]+)$`)
 
 // parse validates the user name id, and decodes and validates the attributes. It does not look at the machine.
-func parse(id string, raw json.RawMessage) (Want, error) {
-	var w Want
-	if !nameForm.MatchString(id) {
-		return w, fmt.Errorf("%q cannot be the name of a user; use a letter, then letters, digits and _ . - (32 at most)", id)
-	}
-
-	if err := resource.Decode(raw, &w); err != nil {
+func parse(id string, raw json.RawMessage) (resourcetype.User, error) {
+	var w resourcetype.User
+	if err := resourcetype.Decode(id, raw, &w); err != nil {
 		return w, err
 	}
 
-	var err error
-	if w.Ensure, err = resource.Ensure(w.Ensure, resource.Present, resource.Absent); err != nil {
-		return w, err
-	}
-
-	// A UID of -1 means that the number is not managed.
-	if w.UID != nil && *w.UID == -1 {
-		w.UID = nil
-	}
-
-	if err := w.validatePasswdFields(); err != nil {
-		return w, err
-	}
-
-	for _, name := range append([]string{w.Group}, w.Groups...) {
-		if name != "" && !isNameOrNumber(name) {
-			return w, fmt.Errorf("%q cannot be the name of a group", name)
-		}
-	}
-
-	if w.PasswordHash != "" && !hashForm.MatchString(w.PasswordHash) {
-		return w, errors.New(`passwordHash is not a hash in the form of crypt(5), such as "$y$..." or "$6$..."; ` +
+	// The server hashes a plain password before it sends it.
+	if w.Password != "" && !hashForm.MatchString(w.Password) {
+		return w, errors.New(`password is not a hash in the form of crypt(5), such as "$y$..." or "$6$..."; ` +
 			"a plain password is not accepted")
 	}
 
-	return w, w.validateShadowFields(id)
+	w.UID = resourcetype.ManagedID(w.UID)
+	return w, nil
 }
 
-// validatePasswdFields checks the attributes that end up in the user's line of /etc/passwd.
-func (w Want) validatePasswdFields() error {
-	if w.UID != nil && (*w.UID < 0 || *w.UID > maxID) {
-		return fmt.Errorf("uid %d is out of range", *w.UID)
-	}
-
-	for attribute, path := range map[string]string{"home": w.Home, "shell": w.Shell} {
-		if path == "" || path == "/" {
-			continue
-		}
-
-		if err := sys.CheckPath(path); err != nil {
-			return fmt.Errorf("%s: %w", attribute, err)
-		}
-	}
-
-	for attribute, text := range map[string]string{"home": w.Home, "shell": w.Shell, "gecos": w.Gecos} {
-		if strings.ContainsAny(text, ":\n\x00") {
-			return fmt.Errorf("%s must not contain a colon or a line break", attribute)
-		}
-	}
-
-	return nil
-}
-
-func isNameOrNumber(group string) bool {
-	if nameForm.MatchString(group) {
-		return true
-	}
-
-	_, err := strconv.ParseUint(group, 10, 32)
-	return err == nil
-}
-
-// plan is a Want with resolved groups.
+// plan has the attributes of a user, with resolved groups.
 type plan struct {
-	Want
-	gid    int      // the number of Group, or -1 if none is declared
+	resourcetype.User
+	gid    int      // the number of the primary group, or -1 if none is declared
 	groups []string // sorted; empty also if Groups is nil
 }
 
@@ -196,7 +83,7 @@ func (c *Type) plan(ctx context.Context, id string, raw json.RawMessage) (plan, 
 		return plan{}, err
 	}
 
-	p := plan{Want: w, gid: -1}
+	p := plan{User: w, gid: -1}
 	if w.Ensure == resource.Absent {
 		return p, nil
 	}
@@ -215,8 +102,8 @@ func (c *Type) plan(ctx context.Context, id string, raw json.RawMessage) (plan, 
 		return g, nil
 	}
 
-	if w.Group != "" {
-		g, err := lookUpGroup(w.Group)
+	if w.PrimaryGroup() != "" {
+		g, err := lookUpGroup(w.PrimaryGroup())
 		if err != nil {
 			return p, err
 		}
@@ -360,7 +247,7 @@ func (c *Type) compare(id string, p plan) (resource.Diff, observed, error) {
 	}
 
 	d = compareAttributes(p, o)
-	current, desired, err := c.planShadow(id, p.Want)
+	current, desired, err := c.planShadow(id, p.User)
 	compareShadow(&d, current, desired)
 	return d, o, err
 }
@@ -385,7 +272,7 @@ func compareAttributes(p plan, o observed) (d resource.Diff) {
 	}
 
 	if p.gid >= 0 && p.gid != o.user.GID {
-		d.Add("group", p.Group, o.group)
+		d.Add("group", p.PrimaryGroup(), o.group)
 	}
 
 	// Being listed as a member of the primary group has no effect, so it is not a difference.
@@ -399,7 +286,7 @@ func compareAttributes(p plan, o observed) (d resource.Diff) {
 	for _, a := range []struct{ name, want, have string }{
 		{"dir", p.Home, o.user.Home},
 		{"shell", p.Shell, o.user.Shell},
-		{"gecos", p.Gecos, o.user.Gecos},
+		{"gecos", p.FullName, o.user.Gecos},
 	} {
 		if a.want != "" && a.want != a.have {
 			d.Add(a.name, a.want, a.have)
@@ -463,7 +350,7 @@ func (c *Type) apply(ctx context.Context, t tools, id string, p plan) (resource.
 		return diff, err
 	}
 
-	return diff, c.applyShadow(ctx, t, id, p.Want)
+	return diff, c.applyShadow(ctx, t, id, p.User)
 }
 
 // create adds an account with a number that no removed account had.

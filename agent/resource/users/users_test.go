@@ -61,16 +61,16 @@ func TestCheckComparesStatedAttributes(t *testing.T) {
 	for want, keys := range map[string]string{
 		`{}`:         "",
 		`{"uid":33}`: "", `{"uid":-1}`: "", `{"uid":34}`: "uid",
-		`{"group":"www"}`: "", `{"group":""}`: "", `{"group":"a"}`: "group",
-		`{"groups":["b","a"]}`: "", `{"groups":"a, b"}`: "", `{"groups":["a","b","www"]}`: "",
-		`{"groups":[]}`: "groups", `{"groups":["a"]}`: "groups", `{"groups":null}`: "", `{"groups":""}`: "",
-		`{"passwordHash":"$6$a$c","keepPassword":true}`:                                       "",
+		`{"loginGroup":"www"}`: "", `{"loginGroup":""}`: "", `{"loginGroup":"a"}`: "group",
+		`{"groups":["b","a"]}`: "", `{"groups":["a","b","www"]}`: "",
+		`{"groups":[]}`: "groups", `{"groups":["a"]}`: "groups", `{"groups":null}`: "",
+		`{"password":"$6$a$c","keepPassword":true}`:                                           "",
 		`{"accountLocked":false,"expires":"never","passwordMaxDays":90,"passwordMinDays":-1}`: "",
 		`{"accountLocked":true}`: "accountLocked", `{"expires":"2031-12-31"}`: "expires",
-		`{"passwordMaxDays":-1}`:                              "passwordMaxDays",
-		`{"home":"/var/www","shell":"/bin/sh","gecos":"Web"}`: "", `{"home":"/x"}`: "dir",
-		`{"shell":"/x"}`: "shell", `{"gecos":"x"}`: "gecos",
-		`{"passwordHash":"$6$a$b"}`: "", `{"passwordHash":"$6$a$c"}`: "passwordHash",
+		`{"passwordMaxDays":-1}`:                                 "passwordMaxDays",
+		`{"home":"/var/www","shell":"/bin/sh","fullName":"Web"}`: "", `{"home":"/x"}`: "dir",
+		`{"shell":"/x"}`: "shell", `{"fullName":"x"}`: "gecos",
+		`{"password":"$6$a$b"}`: "", `{"password":"$6$a$c"}`: "passwordHash",
 		`{"system":true,"createHome":true}`: "", `{"ensure":"absent"}`: "present",
 	} {
 		d, err := c.Check(t.Context(), "web", json.RawMessage(want))
@@ -92,20 +92,20 @@ func TestCheckComparesStatedAttributes(t *testing.T) {
 func TestInvalidWantsChangeNothing(t *testing.T) {
 	c := users.New(machine{t: t}, users.Options{})
 	for want, text := range map[string]string{
-		`{"group":"none"}`:                       `group "none" does not exist on this machine; create it first`,
-		`{"groups":["none"]}`:                    `group "none" does not exist`,
-		`{"groups":["--x"]}`:                     "name of a group",
-		`{"groups":{}}`:                          "groups",
-		`{"expires":"tomorrow"}`:                 "write a date",
-		`{"passwordMaxDays":-2}`:                 "number of days",
-		`{"uid":-2}`:                             "out of range",
-		`{"uid":4294967295}`:                     "out of range",
-		`{"home":"www"}`:                         "absolute",
-		`{"shell":"/bin/../x"}`:                  "not clean",
-		`{"gecos":"a:b"}`:                        "colon",
-		`{"gecos":"a\nb"}`:                       "line break",
-		`{"passwordHash":"hunter2"}`:             "plain password is not accepted",
-		`{"passwordHash":"$6$a$b\nroot:$6$x$y"}`: "plain password is not accepted",
+		`{"loginGroup":"none"}`:              `group "none" does not exist on this machine; create it first`,
+		`{"groups":["none"]}`:                `group "none" does not exist`,
+		`{"groups":["--x"]}`:                 "name of a group",
+		`{"groups":{}}`:                      "groups",
+		`{"expires":"tomorrow"}`:             "write a date",
+		`{"passwordMaxDays":-2}`:             "out of range",
+		`{"uid":-2}`:                         "out of range",
+		`{"uid":4294967295}`:                 "out of range",
+		`{"home":"www"}`:                     "absolute",
+		`{"shell":"/bin/../x"}`:              "not clean",
+		`{"fullName":"a:b"}`:                 "colon",
+		`{"fullName":"a\nb"}`:                "line break",
+		`{"password":"hunter2"}`:             "plain password is not accepted",
+		`{"password":"$6$a$b\nroot:$6$x$y"}`: "line break",
 	} {
 		_, err := c.Apply(t.Context(), "web", json.RawMessage(want))
 		if err == nil || !strings.Contains(err.Error(), text) {
@@ -143,7 +143,7 @@ func TestUnavailableUnderRoot(t *testing.T) {
 }
 
 func FuzzCheck(f *testing.F) {
-	f.Add("web", []byte(`{"groups":"a,b","uid":1,"passwordHash":"*"}`))
+	f.Add("web", []byte(`{"groups":["a","b"],"uid":1,"password":"*"}`))
 	f.Add("-x", []byte(`{"home":"/../x"}`))
 	f.Fuzz(func(t *testing.T, id string, want []byte) {
 		c := users.New(machine{t: t}, users.Options{})

@@ -200,7 +200,7 @@ func removalsAndMachineWork(tx *state.Tx) map[string]string {
 func normalizeTasks(tx *state.Tx, host *model.HostRow, tasks []model.Task) []model.Task {
 	for i := range tasks {
 		task := tasks[i].Planned()
-		hasPassword := task.Type == model.TypeUsers && bytes.Contains(task.Want, []byte(`"passwordHash"`))
+		hasPassword := task.Type == model.TypeUsers && bytes.Contains(task.Want, []byte(`"password"`))
 		if task.Secret || task.Inputs != "" || hasPassword {
 			inputs := plan.InputsDigest(revision.ViewOf(tx, host.ID), host, &task)
 			if inputs == "" { // the write uninstalls it

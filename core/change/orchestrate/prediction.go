@@ -112,7 +112,7 @@ func (q *Inquiry) taskToSend(task *model.Task, offset int) model.Task {
 	case task.Type == model.TypeFiles:
 		stripped.Want = withoutAttribute(task.Want, "content")
 	case task.Type == model.TypeUsers:
-		stripped.Want = withoutAttribute(task.Want, "passwordHash")
+		stripped.Want = withoutAttribute(task.Want, "password")
 	case task.Secret, q.isUncompared(task):
 	default:
 		stripped.Want = task.Want
@@ -219,7 +219,7 @@ func (q *Inquiry) completeApply(i int, digest string) {
 	case task.Type == model.TypeFiles && digest != "":
 		q.compareContent(task, shown, digest)
 	case shown.Effect != model.EffectUnchanged:
-	case task.Type == model.TypeUsers && (task.Secret || bytes.Contains(task.Want, []byte(`"passwordHash"`))):
+	case task.Type == model.TypeUsers && (task.Secret || bytes.Contains(task.Want, []byte(`"password"`))):
 		// Whether a template yields a password may depend on a secret, so the words must be the same if it doesn't.
 		shown.Detail = "except perhaps for its password"
 	case slices.ContainsFunc(task.Restart, func(n int) bool { return q.mayChange(q.offsets[i] + n) }):

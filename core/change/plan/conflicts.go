@@ -175,7 +175,7 @@ func (p *planner) contradicts(res model.Resource, t *model.Task, template string
 // comparableAttributes returns the attributes of a task in a normalized form, without the password hash.
 func comparableAttributes(t *model.Task) map[string]any {
 	want, _ := resourcetype.ParseObject(t.Want) // the planner has encoded it
-	delete(want, "passwordHash")
+	delete(want, "password")
 	if want["ensure"] == nil {
 		want["ensure"] = "present"
 	}

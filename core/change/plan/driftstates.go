@@ -148,7 +148,7 @@ func userState(u *model.UserResource) map[string]any {
 		out["uid"] = strconv.Itoa(*u.UID)
 	}
 
-	if login := u.Login(); login != "" {
+	if login := u.PrimaryGroup(); login != "" {
 		out["gid"] = login
 	}
 

@@ -46,7 +46,7 @@ func TestInstallPlan(t *testing.T) {
 
 	for i, wantJSON := range map[int]string{
 		0: `{"ensure":"present","gid":7}`,
-		1: `{"createHome":true,"ensure":"present","group":"g","home":"/home/u","passwordHash":"$6$x$y"}`,
+		1: `{"createHome":true,"ensure":"present","home":"/home/u","loginGroup":"g","password":"$6$x$y"}`,
 		2: `{"ensure":"present"}`,
 		3: `{"ensure":"present","mode":"755"}`,
 		4: `{"ensure":"present","mode":"644","owner":"root"}`,
@@ -91,11 +91,11 @@ func TestClearPasswordIsHashedOnce(t *testing.T) {
 		c := w.Change(h)
 		wants = append(wants, string(c.Tasks[0].Want))
 		if c.Tasks[0].Fail != "" || strings.Contains(wants[0], "sesame") ||
-			!strings.Contains(wants[0], `"passwordHash":"$6$`) {
+			!strings.Contains(wants[0], `"password":"$6$`) {
 			t.Errorf("task %+v wants %s", c.Tasks[0], wants[0])
 		}
 
-		if got := string(c.Tasks[1].Want); got != `{"ensure":"present","passwordHash":"!"}` {
+		if got := string(c.Tasks[1].Want); got != `{"ensure":"present","password":"!"}` {
 			t.Errorf("a locked account: %s", got)
 		}
 

@@ -71,22 +71,6 @@ func (p *Proposal) editResource(res model.Resource) error {
 		return p.copyValues(map[string]any{"owner": &r.Owner, "group": &r.Group, "mode": &r.Mode})
 	case *model.GroupResource:
 		return p.copyValues(map[string]any{"gid": &r.GID, "members": &r.Members})
-	case *model.UserResource:
-		return p.copyValues(map[string]any{
-			"uid":    &r.UID,
-			"group":  &r.LoginGroup,
-			"groups": &r.Groups,
-			"dir":    &r.Home,
-			"shell":  &r.Shell,
-			"gecos":  &r.FullName,
-
-			"accountLocked":        &r.AccountLocked,
-			"expires":              &r.Expires,
-			"passwordMaxDays":      &r.PasswordMaxDays,
-			"passwordMinDays":      &r.PasswordMinDays,
-			"passwordWarnDays":     &r.PasswordWarnDays,
-			"passwordInactiveDays": &r.PasswordInactiveDays,
-		})
 	case *model.Package:
 		// The package is installed although it should be absent. An empty Ensure means present.
 		if r.Absent() {
@@ -106,8 +90,7 @@ func (p *Proposal) editResource(res model.Resource) error {
 		return p.copyValues(map[string]any{"location": &r.Location})
 	}
 
-	// No attribute of the remaining types can be adopted, so this reports the first one that differs.
-	return p.copyValues(nil)
+	return p.copyValues(resourcetype.Adoptable(res))
 }
 
 // copyValues decodes each observed value into the pointer that fields holds for its attribute. A nil entry means that
