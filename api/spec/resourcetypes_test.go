@@ -147,6 +147,15 @@ func (c comments) object(t *testing.T, typ reflect.Type, s *ordered.Object) {
 			p.SetValueForKey("default", true)
 		}
 
+		if lowest, highest, ok := resourcetype.RangeOf(f.StructField); ok {
+			p.SetValueForKey("minimum", lowest)
+			p.SetValueForKey("maximum", highest)
+		}
+
+		if f.Tag.Get("secret") != "" {
+			p.SetValueForKey("x-secret", true)
+		}
+
 		if f.Tag.Get("id") != "" {
 			p.SetValueForKey("x-id", true)
 		}

@@ -85,21 +85,7 @@ type Package struct {
 	// Names is the package's name for package managers that use a different one, by manager: `apt`, `dnf` (also for
 	// yum), `zypper`, `pacman` or `apk`.
 	Names map[string]string `json:"names,omitempty"`
-	// Ensure is `present`, `absent`, or `latest` for the newest version in the host's package index. The default is
-	// `present`.
-	Ensure string `json:"ensure,omitempty"`
-	// Version is the version in the package manager's notation. Any other version is upgraded or downgraded. By
-	// default, any version is accepted.
-	Version string `json:"version,omitempty"`
-	// Hold is whether to exclude the package from system upgrades. By default, an existing hold is left unchanged.
-	Hold *bool `json:"hold,omitempty"`
-
-	// Recommends is whether apt, dnf or zypper also installs recommended packages. By default, the host's configuration
-	// decides.
-	Recommends *bool `json:"recommends,omitempty"`
-	// Repository is the release that apt prefers, the repositories that dnf also enables, or the repository that zypper
-	// installs from.
-	Repository string `json:"repository,omitempty"`
+	resourcetype.Package
 	Handling
 	Declaration
 
@@ -110,18 +96,7 @@ type Package struct {
 type Service struct {
 	// Name is the name of the systemd unit, with or without .service, or of the script in /etc/init.d. It is required.
 	Name string `json:"name"`
-	// Enabled is whether the service runs now and starts at boot. With null, the service is left unchanged, and
-	// only `notify` and handlers restart it. The default is true in YAML, and null in JSON.
-	Enabled *bool `json:"enabled"`
-
-	// Running is whether the service runs now. If it is set, `enabled` only controls starting at boot.
-	Running *bool `json:"running,omitempty"`
-	// Health is a shell command that exits with status 0 if the service works. It runs as root, after each start or
-	// reload and then every 30 seconds.
-	Health string `json:"health,omitempty"`
-	// StartTimeout is the number of seconds within which the service must start and pass `health`, up to 600. The
-	// default is 60 for `health`, and the unit's own timeout for the start.
-	StartTimeout *int `json:"startTimeout,omitempty"`
+	resourcetype.Service
 	Handling
 	Declaration
 
@@ -135,16 +110,7 @@ type Directory struct {
 	Name string `json:"name"`
 	// Path is the directory's absolute path. It is required.
 	Path string `json:"path"`
-	// Owner is the owner's name or ID. A new directory belongs to root by default.
-	Owner string `json:"owner"`
-	// Group is the group's name or ID. A new directory belongs to root by default.
-	Group string `json:"group"`
-	// Mode is the octal mode. The default for a new directory is 755.
-	Mode string `json:"mode"`
-
-	// Ensure is `present`, or `absent` to remove the directory until the application is uninstalled. The default is
-	// `present`.
-	Ensure string `json:"ensure,omitempty"`
+	resourcetype.Directory
 	// Place is when the directory is applied: `before-packages`, `before-files`, `before-services` or `after-services`.
 	// The default is `before-services`.
 	Place Place `json:"place,omitempty"`
@@ -169,17 +135,7 @@ type UserResource struct {
 type GroupResource struct {
 	// Name is the group's name. It is required.
 	Name string `json:"name"`
-	// GID is the group ID. By default, the host chooses it.
-	GID *int `json:"gid"`
-	// System is whether to create a system group.
-	System bool `json:"system,omitempty"`
-	// Members is the complete list of users who have this group as an additional group, so `[]` removes all of them. By
-	// default, the members are left unchanged.
-	Members []string `json:"members"`
-
-	// Ensure is `present`, or `absent` to remove the group until the application is uninstalled. The default is
-	// `present`.
-	Ensure string `json:"ensure,omitempty"`
+	resourcetype.Group
 	Handling
 	Declaration
 
@@ -190,14 +146,7 @@ type GroupResource struct {
 type Repository struct {
 	// Name is the repository's name, which also names its file on the host. It is required.
 	Name string `json:"name"`
-	// Location is a URL or, for apt, "URL SUITE COMPONENT..." as in sources.list(5). Options in square brackets can
-	// precede it. It is required.
-	Location string `json:"location"`
-	// Components is a list of components to use in addition to the ones in `location`.
-	Components []string `json:"components"`
-	// Managers is the list of package managers that use the repository: `apt`, `dnf`, `zypper`, `pacman` or `apk`.
-	// Other hosts skip it. The default is all of them.
-	Managers []string `json:"managers,omitempty"`
+	resourcetype.Repository
 	Handling
 	Declaration
 

@@ -4,14 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/pattern"
 	"github.com/muster-hq/muster/internal/resourcetype"
-	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
-	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
 
 // Validate checks the whole application. It returns a TooLarge error if the application exceeds MaxFiles or MaxEntries,
@@ -136,41 +132,22 @@ func (c *checker) unique(what, value string) {
 	}
 }
 
-// The names that agents accept.
-var (
-	serviceName = pattern.Lazy(`^[A-Za-z0-9_][A-Za-z0-9:_.@\\-]{0,239}$`)
-	accountName = pattern.Lazy(`^[A-Za-z_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`)
-)
-
-const accountLetters = "a letter, then letters, digits and _ . - (32 at most)"
-
-// machineName checks a name that is used in commands and system files.
-func (c *checker) machineName(kind, name string, form *regexp.Regexp, letters string) {
-	switch {
-	case name == "":
-		c.fail("%s: name is missing: specify one", kind)
-	case !form.MatchString(name):
-		c.fail("%s: name %q cannot be used on a machine: use %s", kind, name, letters)
-	}
-}
-
 func (s *Service) validate(c *checker) {
-	c.machineName("service", s.Name, serviceName(), "letters, digits and - . _ : @ \\")
+	c.attributes("service", s.Name, &s.Service)
 	c.unique("service", s.Name)
 
-	switch {
-	case s.StartTimeout != nil && (*s.StartTimeout < 1 || *s.StartTimeout > resourcetype.MaxStartTimeout):
-		c.fail("service %s: startTimeout must be 1 to %d seconds", s.Name, resourcetype.MaxStartTimeout)
-	case len(s.Health) > maxRiskyCommand || strings.ContainsRune(s.Health, 0):
-		c.fail("service %s: health has a NUL character or more than %d bytes: put it into a script", s.Name, maxRiskyCommand)
-	case s.HasHealthRule() && !s.FollowsFiles():
+	// Before the expansion, the state may be a template.
+	if s.binding.Expanded && s.HasHealthRule() && s.Runs() == nil {
 		c.fail("service %s: health and startTimeout need enabled or running: set them where the service is managed", s.Name)
 	}
 }
 
 func (f *File) validate(c *checker) {
 	c.check(f.Validate())
-	c.ensure("file", f.Name, f.Ensure)
+	if f.Ensure != "" && f.Ensure != "present" && f.Ensure != Absent {
+		c.fail("file %q: ensure is %.40q: use present or absent", f.Name, f.Ensure)
+	}
+
 	c.place("file", f.Name, f.Place)
 	c.validator(f)
 	c.unique("file name", f.Name)
@@ -178,17 +155,17 @@ func (f *File) validate(c *checker) {
 }
 
 func (d *Directory) validate(c *checker) {
-	c.check(checkFileFields("directory", d.Name, d.Path, d.Mode, d.Owner, d.Group))
-	c.ensure("directory", d.Name, d.Ensure)
+	c.attributes("directory", d.Name, &d.Directory)
+	c.check(checkPath("directory", d.Name, d.Path))
 	c.place("directory", d.Name, d.Place)
 	c.unique("directory name", d.Name)
 	c.unique("path", path.Clean(d.Path))
 }
 
-// attributes validates the attributes of a resource with the agent's own rules. kind names the resource type.
+// attributes validates the name and the attributes of a resource. kind names the resource type.
 func (c *checker) attributes(kind, name string, attributes resourcetype.Validator) {
-	if name == "" {
-		c.fail("%s: name is missing: specify one", kind)
+	if err := CheckName(kind, name); err != nil {
+		c.check(err)
 	} else if err := resourcetype.Validate(name, attributes); err != nil {
 		c.fail("%s %.80q: %v", kind, name, err)
 	}
@@ -200,36 +177,13 @@ func (u *UserResource) validate(c *checker) {
 }
 
 func (g *GroupResource) validate(c *checker) {
-	c.machineName("group", g.Name, accountName(), accountLetters)
+	c.attributes("group", g.Name, &g.Group)
 	c.unique("group", g.Name)
-	c.ensure("group", g.Name, g.Ensure)
-	c.number("group", g.Name, "gid", g.GID)
-	for _, member := range g.Members {
-		c.machineName("member of group "+g.Name, member, accountName(), accountLetters)
-	}
 }
 
 func (r *Repository) validate(c *checker) {
-	c.check(CheckName("repository", r.Name))
+	c.attributes("repository", r.Name, &r.Repository)
 	c.unique("repository", r.Name)
-	_, err := r.Source()
-	c.check(err)
-	for _, manager := range r.Managers {
-		if err := pkgname.CheckManager(manager); err != nil {
-			c.fail("repository %q: managers: %v", r.Name, err)
-		}
-	}
-}
-
-// maxID is the highest ID of a user or group on Linux. The next higher number is reserved to mean "none".
-const maxID = 1<<32 - 2
-
-// number checks the id of a user or group; -1 means unset.
-func (c *checker) number(kind, name, field string, v *int) {
-	if v != nil && (*v < -1 || *v > maxID) {
-		c.fail("%s %q: %s is %d: specify a number from 0 to %d, or -1 to leave it to the machine",
-			kind, name, field, *v, maxID)
-	}
 }
 
 // systemName checks a name that ends up in commands and system files. It must start with a letter, digit or underscore,
@@ -259,67 +213,47 @@ func (f *File) Validate() error {
 	return checkFileFields("file", f.Name, f.Path, f.Mode, f.Owner, f.Group)
 }
 
-// checkFileFields validates the name, path, mode, owner and group of a file, directory or tree, and returns an Invalid
+// checkFileFields validates the name, path, mode, owner and group of a file or tree, and returns an Invalid
 // error for the first problem. kind names the type of resource in messages. Mode, owner and group may be empty.
 func checkFileFields(kind, name, filePath, mode, owner, group string) error {
 	if err := CheckName(kind, name); err != nil {
 		return err
 	}
 
-	if err := checkPath(kind, name, "path", filePath); err != nil {
+	if err := checkPath(kind, name, filePath); err != nil {
 		return err
 	}
 
-	if filePath == "/" {
-		return Errorf(Invalid, "%s %q: path is /, which is the machine itself: name something below it", kind, name)
-	}
-
-	if strings.ContainsAny(owner+group, ": \n\x00") {
-		return Errorf(Invalid, "%s %q: owner and group are plain names or numbers, without blanks and colons", kind, name)
-	}
-
-	if mode == "" {
-		return nil
-	}
-
-	if len(mode) < 3 || len(mode) > 4 || strings.Trim(mode, "01234567") != "" {
-		return Errorf(Invalid, "%s %q: mode is %q: write three or four octal digits, such as 644", kind, name, mode)
+	if err := resourcetype.CheckOwnership(owner, group, mode); err != nil {
+		return Errorf(Invalid, "%s %q: %v", kind, name, err)
 	}
 
 	return nil
 }
 
 // checkPath returns an Invalid error unless where is a clean absolute path that Linux accepts. A trailing slash is
-// allowed. kind, name and field identify the path in messages.
-func checkPath(kind, name, field, where string) error {
+// allowed. kind and name identify the resource in messages.
+func checkPath(kind, name, where string) error {
 	switch {
 	case where == "":
-		return Errorf(Invalid, "%s %q: %s is missing: specify an absolute path", kind, name, field)
+		return Errorf(Invalid, "%s %q: path is missing: specify an absolute path", kind, name)
+	case where == "/":
+		return Errorf(Invalid, "%s %q: path is /, which is the machine itself: name something below it", kind, name)
 	case !path.IsAbs(where):
-		return Errorf(Invalid, "%s %q: %s is %q: it must be absolute, beginning with /", kind, name, field, where)
+		return Errorf(Invalid, "%s %q: path is %q: it must be absolute, beginning with /", kind, name, where)
 	case path.Clean(where) != where && path.Clean(where)+"/" != where:
-		return Errorf(Invalid, "%s %q: %s is %q: write it without . .. and double slashes, as %s",
-			kind, name, field, where, path.Clean(where))
+		return Errorf(Invalid, "%s %q: path is %q: write it without . .. and double slashes, as %s",
+			kind, name, where, path.Clean(where))
 	case len(where) > 4095 || slices.ContainsFunc(strings.Split(where, "/"), func(part string) bool {
 		return len(part) > maxName
 	}):
-		return Errorf(Invalid, "%s %q: %s is too long: Linux allows 4095 bytes, and %d between two slashes",
-			kind, name, field, maxName)
+		return Errorf(Invalid, "%s %q: path is too long: Linux allows 4095 bytes, and %d between two slashes",
+			kind, name, maxName)
 	case strings.ContainsAny(where, "\x00\n"):
-		return Errorf(Invalid, "%s %q: %s contains a line end or a zero byte: remove it", kind, name, field)
+		return Errorf(Invalid, "%s %q: path contains a line end or a zero byte: remove it", kind, name)
 	}
 
 	return nil
-}
-
-// Source parses the location of the packages. Errors are Invalid and contain no credentials.
-func (r *Repository) Source() (aptsource.Source, error) {
-	s, err := aptsource.Parse(r.Location, r.Components)
-	if err != nil {
-		return s, Errorf(Invalid, "repository %q: %v", r.Name, err)
-	}
-
-	return s, nil
 }
 
 func (a *Application) validateParameters(c *checker) {

@@ -63,13 +63,6 @@ func removal(what string) (string, map[string]any) {
 	return "Remove " + what, map[string]any{"ensure": Absent}
 }
 
-// ensure validates the "ensure" field of a resource.
-func (c *checker) ensure(kind, name, ensure string) {
-	if ensure != "" && ensure != "present" && ensure != Absent {
-		c.fail("%s %q: ensure is %.40q: use present or absent", kind, name, ensure)
-	}
-}
-
 // place validates the "place" field of a file or directory.
 func (c *checker) place(kind, name string, place Place) {
 	if place != "" && !slices.Contains(places(), place) {

@@ -2,6 +2,7 @@ package model
 
 import (
 	"cmp"
+	"maps"
 	"path"
 	"reflect"
 
@@ -38,51 +39,11 @@ func declaredFields(v any) map[string]any {
 	return set
 }
 
-// ensured is like declaredFields for attributes that include "ensure", and fills in its default.
+// ensured is like declaredFields, but also fills in the default of "ensure".
 func ensured(attributes any) map[string]any {
 	want := declaredFields(attributes)
 	want["ensure"] = cmp.Or(want["ensure"], "present")
 	return want
-}
-
-// present returns the desired attributes of a resource that should exist: "ensure": "present", and the attributes that
-// are set. Unset attributes are omitted so that the agent leaves them alone.
-func present(attributes map[string]any) map[string]any {
-	want := map[string]any{"ensure": "present"}
-	for key, attribute := range attributes {
-		if value, isSet := attributeValue(attribute); isSet {
-			want[key] = value
-		}
-	}
-
-	return want
-}
-
-// attributeValue returns the value of an attribute, with pointers dereferenced, and reports whether the user set it.
-// Empty strings and lists, nil pointers, a plain false and negative IDs all mean unset.
-func attributeValue(attribute any) (value any, isSet bool) {
-	switch v := attribute.(type) {
-	case string:
-		return v, v != ""
-	case bool:
-		return v, v
-	case []string:
-		return v, len(v) > 0
-	case *int: // a user or group ID, for which ComodIT uses -1 to mean unset
-		if v == nil || *v < 0 {
-			return nil, false
-		}
-
-		return *v, true
-	case *bool: // unlike a plain bool, this can be set to false
-		if v == nil {
-			return nil, false
-		}
-
-		return *v, true
-	}
-
-	return attribute, true
 }
 
 func (g *GroupResource) Ref() ResourceRef { return ResourceRef{TypeGroups, g.Name, g.Name} }
@@ -92,12 +53,9 @@ func (g *GroupResource) Apply() (string, map[string]any) {
 		return removal("group " + g.Name)
 	}
 
-	want := present(map[string]any{"gid": g.GID, "system": g.System})
-	if g.Members != nil {
-		want["members"] = g.Members
-	}
-
-	return "Create group " + g.Name, want
+	group := g.Group
+	group.GID = resourcetype.ManagedID(g.GID)
+	return "Create group " + g.Name, ensured(&group)
 }
 
 func (u *UserResource) Ref() ResourceRef { return ResourceRef{TypeUsers, u.Name, u.Name} }
@@ -123,17 +81,13 @@ func (u *UserResource) Apply() (string, map[string]any) {
 func (r *Repository) Ref() ResourceRef { return ResourceRef{TypeRepositories, r.Name, r.Name} }
 
 func (r *Repository) Apply() (string, map[string]any) {
-	location := r.Location
+	repository := r.Repository
 	if s, err := r.Source(); err == nil { // Validate has checked it
-		location = s.String()
+		repository.Location = s.String()
+		repository.Components = nil
 	}
 
-	want := present(map[string]any{"location": location})
-	if len(r.Managers) > 0 {
-		want["managers"] = r.Managers
-	}
-
-	return "Add repository " + r.Name, want
+	return "Add repository " + r.Name, ensured(&repository)
 }
 
 func (d *Directory) Ref() ResourceRef {
@@ -145,7 +99,7 @@ func (d *Directory) Apply() (string, map[string]any) {
 		return removal("directory " + d.Path)
 	}
 
-	return "Create directory " + d.Path, present(map[string]any{"owner": d.Owner, "group": d.Group, "mode": d.Mode})
+	return "Create directory " + d.Path, ensured(&d.Directory)
 }
 
 func (f *File) Ref() ResourceRef { return ResourceRef{TypeFiles, f.Path, f.Name} }
@@ -155,22 +109,23 @@ func (f *File) Apply() (string, map[string]any) {
 		return removal("file " + f.Path)
 	}
 
-	return "Update file " + f.Path, present(map[string]any{
+	want := map[string]any{
+		"ensure":      "present",
 		"owner":       f.Owner,
 		"group":       f.Group,
 		"mode":        f.Mode,
 		"keepContent": f.KeepContent,
-		"validate":    f.Validator,
-	})
+	}
+
+	maps.DeleteFunc(want, func(_ string, value any) bool { return value == "" || value == false })
+	if len(f.Validator) > 0 {
+		want["validate"] = f.Validator
+	}
+
+	return "Update file " + f.Path, want
 }
 
 func (s *Service) Ref() ResourceRef { return ResourceRef{TypeServices, s.Name, s.Name} }
-
-// Runs returns whether the service should run now, or nil if that is left as it is.
-func (s *Service) Runs() *bool { return cmp.Or(s.Running, s.Enabled) }
-
-// HasHealthRule reports whether the service specifies Health or StartTimeout.
-func (s *Service) HasHealthRule() bool { return s.Health != "" || s.StartTimeout != nil }
 
 // FollowsFiles reports whether the service restarts when a file of its application changes. A format 2 application
 // lists another application's service without a state, so that handlers can name it. Only they restart it.
@@ -190,20 +145,10 @@ func (s *Service) Apply() (string, map[string]any) {
 		return "Keep service " + s.Name + " as it is", map[string]any{}
 	}
 
+	want := declaredFields(&s.Service)
+	want["running"] = *runs
+
 	verb := "Stop"
-	want := map[string]any{"running": *runs}
-	if s.Enabled != nil {
-		want["enabled"] = *s.Enabled
-	}
-
-	if s.Health != "" {
-		want["health"] = s.Health
-	}
-
-	if s.StartTimeout != nil {
-		want["startTimeout"] = *s.StartTimeout
-	}
-
 	switch {
 	// Switched reports whether both "enabled" and "running" have the given value.
 	case s.Switched(true):

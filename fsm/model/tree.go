@@ -78,12 +78,10 @@ func (a *ApplicationRow) expandTreeOf(declaring *Application, t *Tree, entries [
 
 	top := path.Clean(t.Path)
 	t.directories = []Directory{{
-		Name:     t.Name,
-		Path:     top,
-		Owner:    t.Owner,
-		Group:    t.Group,
-		Mode:     t.DirectoryMode,
-		Handling: t.Handling,
+		Name:      t.Name,
+		Path:      top,
+		Directory: resourcetype.Directory{Owner: t.Owner, Group: t.Group, Mode: t.DirectoryMode},
+		Handling:  t.Handling,
 	}}
 
 	t.files = make([]File, 0, len(entries))
@@ -96,12 +94,10 @@ func (a *ApplicationRow) expandTreeOf(declaring *Application, t *Tree, entries [
 
 		if e.IsDir() {
 			t.directories = append(t.directories, Directory{
-				Name:     name,
-				Path:     fullPath,
-				Owner:    t.Owner,
-				Group:    t.Group,
-				Mode:     cmp.Or(t.DirectoryMode, octal(e.Mode)),
-				Handling: t.Handling,
+				Name:      name,
+				Path:      fullPath,
+				Directory: resourcetype.Directory{Owner: t.Owner, Group: t.Group, Mode: cmp.Or(t.DirectoryMode, octal(e.Mode))},
+				Handling:  t.Handling,
 			})
 
 			continue
@@ -214,7 +210,7 @@ func (t *Tree) validate(c *checker) {
 	// The top directory has the tree's own name, and was checked above. A resource's Key is its path.
 	for _, r := range t.Resources() {
 		if ref := r.Ref(); ref.Name != t.Name {
-			c.check(checkPath("file", ref.Name, "path", ref.Key))
+			c.check(checkPath("file", ref.Name, ref.Key))
 			c.unique("path", ref.Key)
 		}
 	}

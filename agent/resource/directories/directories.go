@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/dpkg"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // System is the part of the machine that the resource type uses.
@@ -50,28 +51,13 @@ func (c *Type) Name() string { return "directories" }
 // defaultPerm is the mode of a new directory if none is declared.
 const defaultPerm = 0o755
 
-// Want holds the attributes that an application can declare.
-type Want struct {
-	// Ensure is "present" or "absent".
-	Ensure string `json:"ensure"`
-	// Owner and Group are names or numbers, and Mode is octal. An empty value is not managed.
-	Owner string `json:"owner"`
-	Group string `json:"group"`
-	Mode  string `json:"mode"`
-}
-
-func parse(id string, raw json.RawMessage) (Want, error) {
-	var w Want
+func parse(id string, raw json.RawMessage) (resourcetype.Directory, error) {
+	var w resourcetype.Directory
 	if err := sys.CheckPath(id); err != nil {
 		return w, err
 	}
 
-	if err := resource.Decode(raw, &w); err != nil {
-		return w, err
-	}
-
-	var err error
-	w.Ensure, err = resource.Ensure(w.Ensure, resource.Present, resource.Absent)
+	err := resourcetype.Decode(id, raw, &w)
 	return w, err
 }
 

@@ -6,13 +6,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/accounts"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // System is the part of the machine that the resource type uses.
@@ -37,57 +37,12 @@ func New(s System, _ Options) *Type { return &Type{sys: s} }
 // Name returns "groups".
 func (c *Type) Name() string { return "groups" }
 
-// Want holds the attributes that an application can declare.
+// Want is the desired state of a group.
 type Want struct {
-	// Ensure is "present" or "absent".
-	Ensure string `json:"ensure"`
-	// GID is the group's number. If it is nil or -1, the number is not managed.
-	GID *int `json:"gid"`
-	// System makes a new group a system group. It is not compared.
-	System bool `json:"system"`
-	// Members are exactly the users who have the group as an additional one, unless it is nil.
-	Members []string `json:"members"`
+	resourcetype.Group
+
 	// Joining lists the members that may not exist yet. Creating them adds them to the group.
 	Joining []string `json:"joining"`
-}
-
-const maxID = 1<<32 - 2
-
-var nameForm = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`)
-
-// parse validates the group name id, and decodes and validates the attributes. A GID of -1 becomes nil, which means
-// that the number is not managed.
-func parse(id string, raw json.RawMessage) (Want, error) {
-	var w Want
-	if !nameForm.MatchString(id) {
-		return w, fmt.Errorf("%q cannot be the name of a group; use a letter, then letters, digits and _ . - (32 at most)",
-			id)
-	}
-
-	if err := resource.Decode(raw, &w); err != nil {
-		return w, err
-	}
-
-	var err error
-	if w.Ensure, err = resource.Ensure(w.Ensure, resource.Present, resource.Absent); err != nil {
-		return w, err
-	}
-
-	if w.GID != nil && *w.GID == -1 {
-		w.GID = nil
-	}
-
-	if w.GID != nil && (*w.GID < 0 || *w.GID > maxID) {
-		return w, fmt.Errorf("gid %d is out of range", *w.GID)
-	}
-
-	for _, name := range w.Members {
-		if !nameForm.MatchString(name) {
-			return w, fmt.Errorf("members: %.40q cannot be the name of a user", name)
-		}
-	}
-
-	return w, nil
 }
 
 func (c *Type) want(id string, raw json.RawMessage) (Want, error) {
@@ -95,11 +50,12 @@ func (c *Type) want(id string, raw json.RawMessage) (Want, error) {
 		return Want{}, fmt.Errorf("group %s: %w", id, resource.ErrUnavailable)
 	}
 
-	w, err := parse(id, raw)
-	if err != nil {
+	var w Want
+	if err := resourcetype.Decode(id, raw, &w); err != nil {
 		return w, fmt.Errorf("group %s: %w", id, err)
 	}
 
+	w.GID = resourcetype.ManagedID(w.GID)
 	return w, nil
 }
 

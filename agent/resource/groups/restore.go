@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Record implements resource.Restorer.
@@ -79,7 +80,7 @@ func (c *Type) planAttributes(
 
 	if r.Declares("members") {
 		// Treating all members as joining skips the ones whose accounts are gone.
-		members, _, err := c.resolveMembers(ctx, Want{Members: old.Members, Joining: old.Members})
+		members, _, err := c.resolveMembers(ctx, Want{Group: resourcetype.Group{Members: old.Members}, Joining: old.Members})
 		if err != nil {
 			return resource.Plan{}, err
 		}

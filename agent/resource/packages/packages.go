@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
 
@@ -62,20 +63,10 @@ const (
 	Purged = "purged"
 )
 
-// Want holds the attributes that an application can declare.
+// Want is the desired state of a package. Ensure can also be Purged. If Hold is nil, the agent refuses to change a
+// package that is on hold. Recommends and Repository are not compared.
 type Want struct {
-	// Ensure is "present", "absent", "latest" or "purged".
-	Ensure string `json:"ensure"`
-	// Version is as the package manager writes it; "" is any. It requires "present".
-	Version string `json:"version"`
-	// Hold says whether upgrades of the machine skip the package. If it is nil, the agent refuses to change a package that
-	// is on hold.
-	Hold *bool `json:"hold"`
-	// Recommends says whether an installation includes the recommended packages. It is not compared.
-	Recommends *bool `json:"recommends"`
-	// Repository is apt's target release, the repositories that dnf also enables, or the one that zypper installs from. It
-	// is not compared.
-	Repository string `json:"repository"`
+	resourcetype.Package
 
 	uninstalls bool // the package is being removed because its application is uninstalled
 }
@@ -98,24 +89,7 @@ func parse(id, manager string, raw json.RawMessage) (Want, error) {
 		return w, err
 	}
 
-	_, _, isStream := pkgname.Stream(pkgname.For(id, manager))
-	if isStream && (w.Version != "" || w.Hold != nil || w.Ensure == Latest) {
-		return w, errors.New("a module stream has no version, hold or latest; set them on its packages")
-	}
-
-	if w.Version != "" && w.Ensure != resource.Present {
-		return w, fmt.Errorf("version cannot be combined with ensure %q; it goes with %q only", w.Ensure, resource.Present)
-	}
-
-	if w.removes() && w.Hold != nil && *w.Hold {
-		return w, fmt.Errorf("hold cannot be combined with ensure %q; only an installed package can be on hold", w.Ensure)
-	}
-
-	if w.Version != "" {
-		return w, pkgname.CheckVersion(w.Version)
-	}
-
-	return w, nil
+	return w, w.Validate(pkgname.For(id, manager))
 }
 
 func (c *Type) want(id string, raw json.RawMessage) (m manager, w Want, err error) {

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // original is a package as the agent found it.
@@ -105,7 +106,7 @@ func (c *Type) Restore(ctx context.Context, id string, r resource.Release) (reso
 	}
 
 	plan := resource.Plan{Effect: resource.Removed}
-	w := Want{Ensure: resource.Absent, uninstalls: true}
+	w := Want{Package: resourcetype.Package{Ensure: resource.Absent}, uninstalls: true}
 
 	// The application set the hold, so the removal may lift it.
 	if r.Declares("hold") {

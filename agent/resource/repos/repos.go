@@ -21,6 +21,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/files"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
 )
 
@@ -56,15 +57,12 @@ func New(s System, o Options) *Type {
 // Name returns "repos".
 func (c *Type) Name() string { return "repos" }
 
-// Want holds the attributes that an application can declare.
+// Want is the desired state of a repository. An empty location is not compared.
 type Want struct {
+	resourcetype.Repository
+
 	// Ensure is "present" or "absent".
 	Ensure string `json:"ensure"`
-	// Location is the repository in one line, in the format of aptsource.Parse. If it is empty, it is not compared.
-	Location string `json:"location"`
-	// Managers lists the package managers that the repository is for; none means all. On other machines nothing is
-	// compared or changed.
-	Managers []string `json:"managers"`
 }
 
 const maxName = 255
@@ -104,7 +102,7 @@ func parse(id string, raw json.RawMessage) (w Want, source aptsource.Source, err
 	}
 
 	if w.Location != "" {
-		source, err = aptsource.Parse(w.Location, nil)
+		source, err = w.Source()
 	}
 
 	return w, source, err

@@ -24,7 +24,7 @@ func (c *Type) Services(ctx context.Context, id string, raw json.RawMessage) hea
 	service := health.Service{
 		MustRun:  w.mustRun(),
 		IsExempt: w.Running != nil && !*w.Running,
-		Timeout:  time.Duration(w.StartTimeout) * time.Second,
+		Timeout:  w.Timeout(),
 	}
 
 	if w.Health != "" {

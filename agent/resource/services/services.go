@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/pattern"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // System is the part of the machine that the resource type uses.
@@ -55,17 +56,9 @@ func New(s System, o Options) *Type { return &Type{sys: s, options: o} }
 // Name returns "services".
 func (c *Type) Name() string { return "services" }
 
-// Want holds the attributes that an application can declare.
-type Want struct {
-	// Running says that the unit is active, starts on demand, or has done its work. See unit.running.
-	Running *bool `json:"running"`
-	// Enabled says that the unit starts at boot.
-	Enabled *bool `json:"enabled"`
-	// Health is a shell command. Neither Check nor Apply runs it, so a failing check never restarts a service.
-	Health string `json:"health"`
-	// StartTimeout is in seconds. Without it, the service manager decides how long Apply and Act wait for a start.
-	StartTimeout int `json:"startTimeout"`
-}
+// Want is the desired state of a service. The server has filled in Running, so Enabled only concerns the boot. Neither
+// Check nor Apply runs Health, so a failing check never restarts a service.
+type Want struct{ resourcetype.Service }
 
 // The verbs of Act.
 const (
@@ -191,7 +184,7 @@ func (c *Type) IsBootingOrStopping(ctx context.Context) bool {
 // action is a parsed verb of Act, with its arguments.
 type action struct {
 	reload, onlyRunning bool
-	startTimeout        int // as in Want
+	startTimeout        time.Duration // 0 leaves it to the service manager
 }
 
 func parseAction(a resource.Action) (action, error) {
@@ -202,9 +195,9 @@ func parseAction(a resource.Action) (action, error) {
 
 	switch a.Verb {
 	case Restart, TryRestart:
-		return action{onlyRunning: a.Verb == TryRestart, startTimeout: args.StartTimeout}, nil
+		return action{onlyRunning: a.Verb == TryRestart, startTimeout: args.Timeout()}, nil
 	case Reload, TryReload:
-		return action{reload: true, onlyRunning: a.Verb == TryReload, startTimeout: args.StartTimeout}, nil
+		return action{reload: true, onlyRunning: a.Verb == TryReload, startTimeout: args.Timeout()}, nil
 	}
 
 	return action{}, fmt.Errorf("the action %q is not known; a service knows %q, %q, %q and %q",

@@ -90,7 +90,7 @@ func (s systemd) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 	}
 
 	diff := compare(w, u)
-	conn.startTimeout = time.Duration(w.StartTimeout) * time.Second
+	conn.startTimeout = w.Timeout()
 	if diff.Empty() && !u.awaitsCondition(w) {
 		return diff, nil
 	}
@@ -197,7 +197,7 @@ func (s systemd) act(ctx context.Context, id string, a action) error {
 		return err
 	}
 
-	conn.startTimeout = time.Duration(a.startTimeout) * time.Second
+	conn.startTimeout = a.startTimeout
 	return conn.job(ctx, method, u.id)
 }
 

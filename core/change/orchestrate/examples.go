@@ -5,6 +5,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // The content of a populated organization (contract section 6).
@@ -56,7 +57,7 @@ func wordpress() model.Application {
 		Name:        demoApplication,
 		Description: "A blog: Apache with WordPress, as Debian packages it",
 		Packages:    []model.Package{{Name: "apache2"}, {Name: "wordpress"}},
-		Services:    []model.Service{{Name: "apache2", Enabled: new(true)}},
+		Services:    []model.Service{{Name: "apache2", Service: resourcetype.Service{Enabled: new(true)}}},
 		Files: []model.File{{
 			Name:     demoVirtualHost,
 			Path:     demoVirtualHostPath,

@@ -6,6 +6,7 @@ import (
 
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 func TestServiceThatIsToBeStoppedIsNeverRestarted(t *testing.T) {
@@ -29,18 +30,18 @@ func TestServiceThatIsToBeStoppedIsNeverRestarted(t *testing.T) {
 
 func TestOptionsOfServicesAndPackagesReachTheAgent(t *testing.T) {
 	t.Parallel()
-	stopped := &model.Service{Name: "s", Enabled: new(true), Running: new(false)}
+	stopped := &model.Service{Name: "s", Service: resourcetype.Service{Enabled: new(true), Running: new(false)}}
 	override := &model.ContextRow{Services: []model.ServiceSwitch{{Name: "s", Enabled: new(true)}}}
 	for want, r := range map[string]model.Resource{
 		`{"enabled":true,"running":false}`: stopped,
 		`{"enabled":true,"running":true}`:  plan.ServiceOn(override, stopped),
-		`{"running":true}`:                 &model.Service{Running: new(true)},
-		`{"ensure":"absent"}`:              &model.Package{Ensure: "absent", Recommends: new(false), Repository: "epel"},
+		`{"running":true}`:                 &model.Service{Service: resourcetype.Service{Running: new(true)}},
+		`{"ensure":"absent"}`: &model.Package{
+			Package: resourcetype.Package{Ensure: "absent", Recommends: new(false), Repository: "epel"},
+		},
 
 		`{"ensure":"latest","recommends":false,"repository":"epel"}`: &model.Package{
-			Ensure:     "latest",
-			Recommends: new(false),
-			Repository: "epel",
+			Package: resourcetype.Package{Ensure: "latest", Recommends: new(false), Repository: "epel"},
 		},
 	} {
 		if _, got := r.Apply(); string(model.ToJSON(got)) != want {

@@ -67,10 +67,6 @@ func (p *Proposal) editResource(res model.Resource) error {
 		return p.switchService(r)
 	case *model.File:
 		return p.editFile(r)
-	case *model.Directory:
-		return p.copyValues(map[string]any{"owner": &r.Owner, "group": &r.Group, "mode": &r.Mode})
-	case *model.GroupResource:
-		return p.copyValues(map[string]any{"gid": &r.GID, "members": &r.Members})
 	case *model.Package:
 		// The package is installed although it should be absent. An empty Ensure means present.
 		if r.Absent() {
@@ -83,11 +79,8 @@ func (p *Proposal) editResource(res model.Resource) error {
 			return errors.New(
 				"the package is described as the latest, and a newer version is available: edit the application, reapply or waive")
 		}
-
-		return p.copyValues(map[string]any{"version": &r.Version, "hold": &r.Hold})
 	case *model.Repository:
 		r.Components = nil // The observed location includes the components.
-		return p.copyValues(map[string]any{"location": &r.Location})
 	}
 
 	return p.copyValues(resourcetype.Adoptable(res))

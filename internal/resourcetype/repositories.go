@@ -1,0 +1,37 @@
+package resourcetype
+
+import (
+	"fmt"
+
+	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
+	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
+)
+
+// Repository is a package repository.
+type Repository struct {
+	// Location is a URL or, for apt, "URL SUITE COMPONENT..." as in sources.list(5). Options in square brackets can
+	// precede it. It is required.
+	Location string `json:"location,omitzero" adopt:"location"`
+	// Components is a list of components to use in addition to the ones in `location`.
+	Components []string `json:"components,omitzero"`
+	// Managers is the list of package managers that use the repository: `apt`, `dnf`, `zypper`, `pacman` or `apk`.
+	// Other hosts skip it. The default is all of them.
+	Managers []string `json:"managers,omitzero"`
+}
+
+// Source parses the location of the packages. Errors contain no credentials.
+func (r *Repository) Source() (aptsource.Source, error) {
+	return aptsource.Parse(r.Location, r.Components)
+}
+
+// Validate implements Validator.
+func (r *Repository) Validate(string) error {
+	for _, manager := range r.Managers {
+		if err := pkgname.CheckManager(manager); err != nil {
+			return fmt.Errorf("managers: %w", err)
+		}
+	}
+
+	_, err := r.Source()
+	return err
+}
