@@ -2,10 +2,10 @@ package api
 
 import (
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freemarker"

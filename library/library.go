@@ -9,8 +9,8 @@ import (
 	"path"
 	"strings"
 
+	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/internal/systems"
 	"github.com/muster-hq/muster/internal/typo"
 )

@@ -13,10 +13,10 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freemarker"

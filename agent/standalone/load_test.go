@@ -6,8 +6,8 @@ import (
 	"testing"
 	"testing/fstest"
 
+	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/appyaml"
 )
 
 func TestFolderMustHaveOneApplication(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/typo"

@@ -14,10 +14,10 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/core/site/check"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/test/pages"
 )
 

@@ -12,8 +12,8 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/typo"

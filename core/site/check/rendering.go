@@ -9,11 +9,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/freemarker"
 	"github.com/muster-hq/muster/internal/systems"

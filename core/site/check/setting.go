@@ -8,12 +8,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/jsonschema"
 	"github.com/muster-hq/muster/internal/typo"

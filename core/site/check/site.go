@@ -7,10 +7,10 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/selector"

@@ -10,11 +10,11 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/freemarker"
 	"github.com/muster-hq/muster/internal/resourcetype"

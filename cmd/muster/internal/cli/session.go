@@ -13,9 +13,9 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/appyaml"
 )
 
 // session holds the state of one invocation of a client command. It is unrelated to login sessions and SSH sessions.

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
