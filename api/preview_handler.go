@@ -4,6 +4,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
@@ -144,6 +145,12 @@ func previewApplication(c *call, r state.Reader, at scope, doc spec.Preview) (an
 		!sees(lookup.OwnerOf(at.org), false) {
 		return nil, model.Errorf(model.Forbidden,
 			"you may expand only the applications of this host: ask a member of the organization's group users")
+	}
+
+	if doc.Document != nil {
+		if err := appformat.Translate(doc.Document); err != nil {
+			return nil, err
+		}
 	}
 
 	expanded, err := plan.PreviewApplication(r, at.host, doc.Application, doc.Document, sees)

@@ -315,7 +315,7 @@ func (b policyBuilder) application(app *model.ApplicationRow, inherited model.Ef
 		}
 
 		if service, ok := res.(*model.Service); ok {
-			group.HandlersOnly = !service.FollowsFiles()
+			group.HandlersOnly = !app.Document.FollowsFiles(service)
 		}
 
 		// With a zero Rule, the agent only reports the drift.

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/state"
@@ -82,10 +83,8 @@ func load(path string, stdin io.Reader) (*description, error) {
 	// A context row means that an application is installed on a host.
 	d.context = &model.ContextRow{ID: model.NewID(), OrgID: org.ID, HostID: host.ID, AppID: d.app.ID}
 	d.rows.Add(org, env, host, d.app, d.context)
-	if doc.IsTemplate() { // the planner finds the mistakes of other documents
-		if err := plan.CheckApplication(d.rows, d.app); err != nil {
-			return nil, input.Locate(err)
-		}
+	if err := plan.CheckApplication(d.rows, d.app); err != nil {
+		return nil, input.Locate(err)
 	}
 
 	return d, d.loadContents(filepath.Dir(file))
@@ -126,7 +125,7 @@ func readInput(file string, stdin io.Reader) ([]byte, error) {
 // parseApplication decodes and validates an application's JSON document. It rejects fields that would be ignored, and
 // passwords that an export has masked, because the mask would otherwise be applied as the password.
 func parseApplication(text []byte) (doc model.Application, err error) {
-	if doc, err = model.Decode[model.Application](text); err != nil {
+	if doc, err = appformat.Decode(text); err != nil {
 		return doc, err
 	}
 
@@ -240,7 +239,7 @@ func (d *description) markPlainFiles() {
 // warnMissingContent warns that a file will be empty because source does not exist. If the application is a template,
 // only its expansion can tell whether the file needs content, so there is no warning.
 func (d *description) warnMissingContent(file *model.File, source string) {
-	if !d.app.Document.IsTemplate() {
+	if d.app.Document.Behavior.SeparateParts {
 		d.warnings = append(d.warnings, fmt.Sprintf("%s is described as empty, since %s does not exist", file.Path, source))
 	}
 }

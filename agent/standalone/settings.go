@@ -49,7 +49,7 @@ func (d *description) addSettings(settings []Setting, stdin io.Reader) error {
 		value := p.Value
 		if row := rows[p.Key]; row != nil {
 			value = row.Value
-		} else if d.app.Document.IsTemplate() && len(model.TemplatesIn(value)) > 0 {
+		} else if model.HasComputedDefault(d.app, &p) {
 			continue // the default is a template, which is validated after it is rendered
 		} else if model.ParseSecrecy(p.Schema) != nil && bytes.Contains(value, []byte(`"`+archive.Mask+`"`)) {
 			return fmt.Errorf("the export has masked the default of parameter %q: pass a value with --secret %s=FILE",

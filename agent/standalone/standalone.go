@@ -378,9 +378,9 @@ func (r *run) plan(ctx context.Context) error {
 
 	r.history.Timed = timed
 
-	// A changed file normally restarts the application's services. After the first installation, an application in the
-	// older, ComodIT format leaves that to its handlers where they cover the service.
-	if r.history.Installed && r.app.Document.Format != model.Format2 {
+	// A changed file normally restarts the application's services. After the first installation, some applications leave
+	// that to their handlers where they cover the service.
+	if r.history.Installed && r.app.Document.Behavior.HandlersRestart {
 		leaveRestartsToHandlers(r.steps)
 	}
 

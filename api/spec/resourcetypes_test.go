@@ -19,6 +19,7 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/internal/resourcetype"
@@ -84,7 +85,7 @@ func (c comments) fields(t *testing.T, typ reflect.Type) (all []documentedField)
 		switch meaning := c[typ.String()+"."+f.Name]; {
 		case f.Anonymous:
 			all = append(all, c.fields(t, f.Type)...)
-		case key == "", key == "-":
+		case key == "", key == "-", f.Tag.Get("internal") != "":
 		case meaning != "":
 			all = append(all, documentedField{f, key, meaning})
 		case !slices.Contains([]string{"uuid", "version", "organization", "locked"}, key):
@@ -197,6 +198,10 @@ func generateTypes(t *testing.T) (all []spec.ResourceType) {
 		s.SetValueForKey("$schema", "https://json-schema.org/draft/2020-12/schema")
 		s.SetValueForKey("title", name)
 		s.SetValueForKey("description", doc.Description)
+		if fields := appformat.Fields()[doc.List]; fields != nil {
+			s.SetValueForKey("x-comodit", fields)
+		}
+
 		doc.Schema = model.ToJSON(c.schema(t, typ, s))
 		all = append(all, doc)
 	}

@@ -79,7 +79,8 @@ type field struct {
 	optional     bool
 }
 
-// fieldsOf returns the fields of a struct and of its embedded structs.
+// fieldsOf returns the fields of a struct and of its embedded structs. It omits the ones with the tag internal, which
+// are only stored.
 func fieldsOf(t reflect.Type) []field {
 	var all []field
 	for f := range t.Fields() {
@@ -92,7 +93,7 @@ func fieldsOf(t reflect.Type) []field {
 			}
 
 			all = append(all, fieldsOf(inner)...)
-		case f.IsExported() && name != "-":
+		case f.IsExported() && name != "-" && f.Tag.Get("internal") == "":
 			all = append(all, field{
 				cmp.Or(name, f.Name), f.Name, f.Type, t, f.Tag,
 				strings.Contains(options, "omitempty") || strings.Contains(options, "omitzero"),

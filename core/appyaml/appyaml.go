@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
@@ -43,7 +44,7 @@ func Read(file string, text []byte, opts Options) (*Application, error) {
 		m.Add(node, "this is not an application: write KEY: VALUE on each line, such as packages: [nginx]")
 	}
 
-	impliesFormat := node.Get("format") == nil
+	impliesFormat := node.Get(appformat.Key) == nil
 	if m.Count() == 0 {
 		Expand(&m, node, opts)
 	}

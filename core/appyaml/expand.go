@@ -2,7 +2,6 @@ package appyaml
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -12,14 +11,9 @@ import (
 	"sync"
 	"unicode/utf8"
 
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/resourcetype"
-)
-
-// The values of the field "format".
-const (
-	formatComodIT json.Number = "1"
-	formatMuster  json.Number = "2"
 )
 
 // Options are the options of Expand and Read.
@@ -45,12 +39,18 @@ var sharedShape = sync.OnceValue(Shape)
 // Expand checks an application's YAML and replaces its short forms, so that app becomes the API's document. Every node
 // that it adds has the position of what the user wrote. It records mistakes in m, and app is unusable if there are any.
 func Expand(m *yamldoc.Mistakes, app *yamldoc.Node, opts Options) {
-	format := app.Get("format")
-	isComodIT := format != nil && format.Scalar == formatComodIT
+	x := expander{Mistakes: m, Options: opts, app: app, derived: map[*yamldoc.Node]bool{}}
+	behavior, err := appformat.FromYAML(app)
+	if err != nil {
+		x.fail(app.Get(appformat.Key), appformat.Key, "%v", err)
+		return
+	}
+
+	// A literal application has no short forms.
 	shape := new(*sharedShape())
 	shape.Keys = slices.Clone(shape.Keys)
 	shape.Fields = maps.Clone(shape.Fields)
-	if isComodIT {
+	if behavior.Literal {
 		shape = documentShape()
 	}
 
@@ -64,18 +64,11 @@ func Expand(m *yamldoc.Mistakes, app *yamldoc.Node, opts Options) {
 		return
 	}
 
-	x := expander{Mistakes: m, Options: opts, app: app, derived: map[*yamldoc.Node]bool{}}
-	if format == nil {
-		app.Set("format", app.NewScalar(formatMuster))
-	} else if !isComodIT && format.Scalar != formatMuster {
-		x.fail(format, "format", "remove this line, or write 1 for an application in ComodIT's format")
-	}
-
 	if app.Get("name") == nil && opts.Name != "" {
 		app.Set("name", app.NewScalar(opts.Name))
 	}
 
-	if isComodIT {
+	if behavior.Literal {
 		return
 	}
 

@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
@@ -19,9 +20,9 @@ func Print(doc *ordered.Object) ([]byte, error) { return yamldoc.Encode(Shorten(
 // of anything that a short form would change. It does not modify doc.
 func Shorten(doc *ordered.Object) *ordered.Object {
 	shape := documentShape()
-	if doc.Get("format") != formatMuster {
+	if appformat.BehaviorOf(doc).Literal {
 		app := trimmed(doc, shape)
-		app.Set("format", app.NewScalar(formatComodIT))
+		appformat.ToYAML(app)
 		return inReadingOrder(app)
 	}
 
@@ -126,7 +127,7 @@ func isEmpty(n *yamldoc.Node) bool {
 
 // shortenResources applies all short forms except "notify" to a trimmed application, and returns the result.
 func shortenResources(app *yamldoc.Node) *ordered.Object {
-	app.Remove("format")
+	appformat.ToYAML(app)
 	for _, service := range app.List("services") {
 		if enabled := service.Get("enabled"); enabled == nil {
 			service.Set("enabled", service.NewScalar(nil))
@@ -307,7 +308,7 @@ func inReadingOrder(app *yamldoc.Node) *ordered.Object {
 	}
 
 	first := []string{
-		"format", "name", "description", "copyOf", "fetchedFrom", "compatibility", "followedBy", "warnings",
+		appformat.Key, "name", "description", "copyOf", "fetchedFrom", "compatibility", "followedBy", "warnings",
 		"drift", "driftAttempts", "driftWait", "risky",
 	}
 	for _, key := range app.Keys {

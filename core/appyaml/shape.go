@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/resourcetype"
@@ -39,7 +40,7 @@ func Shape() *yamldoc.Shape {
 		"tasks":  "an application lists resources by type, under keys such as packages, files and services",
 		"become": "remove it, because the agent runs as root",
 	}
-	s.Fields["format"].Doc = "Write 1 for an application in ComodIT's format. Otherwise, omit it."
+	s.Fields[appformat.Key].Doc = appformat.Help
 	s.Set("defaults", &yamldoc.Shape{
 		Kind: "object",
 		Item: &yamldoc.Shape{},
@@ -103,7 +104,7 @@ func documentShape() *yamldoc.Shape {
 	return s
 }
 
-// KeepEmptyMemberships marks the lists of a format 2 application that remove all memberships if they are empty, and
+// KeepEmptyMemberships marks the lists of an application that remove all memberships if they are empty, and
 // leave them unchanged if they are missing.
 func KeepEmptyMemberships(s *yamldoc.Shape) {
 	s.Fields["users"].Item.Fields["groups"].Optional = true

@@ -23,6 +23,7 @@ func Application(r state.Reader, a *model.ApplicationRow, show lookup.Show) mode
 	}
 
 	_, doc.Parameters = filesAndParameters(a, show)
+	doc.Behavior = model.Behavior{}
 	doc.UUID = a.ID
 	doc.Version = a.Version
 	doc.Locked = a.Locked

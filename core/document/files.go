@@ -133,12 +133,12 @@ func filesAndParameters(k model.TemplatedRow, show lookup.Show) (files []model.F
 // maxInlineBytes limits the content that AddContents adds, so that a client can send the document back in a request.
 const maxInlineBytes = 512 << 10
 
-// AddContents inlines the contents of a format 2 application's files in its document. It skips content that is not text
+// AddContents inlines the contents of an application's files in its document. It skips content that is not text
 // or that would exceed maxInlineBytes.
 func AddContents(r state.Reader, a *model.ApplicationRow, doc *model.Application) {
 	room := maxInlineBytes
 	doc.Files = slices.Clone(doc.Files) // The slice is shared with the stored row.
-	for i := 0; i < len(doc.Files) && room > 0 && doc.IsTemplate(); i++ {
+	for i := 0; i < len(doc.Files) && room > 0 && !a.Document.Behavior.SeparateParts; i++ {
 		f := &doc.Files[i]
 		if a.Files[f.Name].Content != "" {
 			// A client would send missing content back as an empty file.

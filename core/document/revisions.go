@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
@@ -425,9 +426,11 @@ func (c *RevisionChanges) applicationFields(app *model.ApplicationRow, other sta
 	fields, _ := resourcetype.ParseObject(model.ToJSON(doc)) // it is an object
 
 	// copyOf ends with a digest of the definition. The other fields are the server's.
-	for _, name := range strings.Fields("uuid version organization locked canPull canPush purchasedAs copyOf") {
+	for _, name := range strings.Fields("uuid version organization locked canPull canPush purchasedAs copyOf behavior") {
 		delete(fields, name)
 	}
+
+	appformat.Show(fields)
 
 	for _, list := range fields {
 		items, _ := list.([]any)

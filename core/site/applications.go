@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/appyaml"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
@@ -93,7 +94,7 @@ func (r *siteReader) expandApplications(top *yamldoc.Node) {
 	for _, name := range apps.Keys {
 		app := apps.Fields[name]
 		from := r.origins[app]
-		from.hasNoFormat = app.Get("format") == nil
+		from.hasNoFormat = app.Get(appformat.Key) == nil
 		r.origins[app] = from
 		if from.isBroken {
 			continue

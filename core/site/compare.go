@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/internal/redact"
@@ -190,8 +191,10 @@ func diffKey(local, server *Object, key string) []Field {
 		return []Field{newField(Field{Name: key}, current, desired)}
 	}
 
-	if key == "format" && local.Type.Name == "application" && isComodITFormat(current) && isComodITFormat(desired) {
-		return nil
+	if key == appformat.Key && local.Type.Name == "application" {
+		current = appformat.Name(server.Doc)
+		desired = appformat.Name(local.Doc)
+		displayed = current
 	}
 
 	// Fields that the server sets or computes cannot be applied, so they never differ.
@@ -218,16 +221,11 @@ func diffKey(local, server *Object, key string) []Field {
 	return []Field{newField(Field{Name: key}, local.withoutSecrets(key, displayed), local.withoutSecrets(key, desired))}
 }
 
-// isComodITFormat reports whether an application's format is ComodIT's, which is either 1 or not specified.
-func isComodITFormat(format any) bool {
-	return format == nil || format == json.Number("0") || format == json.Number("1")
-}
-
-// membershipsDiffer reports whether a field of the object lists the users or groups of a format 2 application, and only
+// membershipsDiffer reports whether a field of the object lists the users or groups of an application, and only
 // one of its two values manages the memberships of one of them.
 func (o *Object) membershipsDiffer(key string, current, desired any) bool {
-	isFormat2 := o.Type.Name == "application" && equal(o.Doc.Get("format"), json.Number("2"))
-	return isFormat2 && (key == "users" || key == "groups") &&
+	isExact := o.Type.Name == "application" && !appformat.BehaviorOf(o.Doc).IgnoresEmptyGroups
+	return isExact && (key == "users" || key == "groups") &&
 		!slices.Equal(declaredMemberships(current), declaredMemberships(desired))
 }
 

@@ -3,7 +3,6 @@ package site
 import (
 	"cmp"
 	"encoding/json"
-	"fmt"
 	"io"
 	"maps"
 	"os"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/core/appyaml"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
@@ -523,6 +523,10 @@ func (o *Object) validate(how SiteOptions) error {
 	}
 
 	var errs []error
+	app, isApp := doc.(*model.Application)
+	if isApp {
+		errs = append(errs, appformat.Translate(app))
+	}
 
 	// The organization, which has no owner, is exempt from Validate.
 	if v, ok := doc.(interface{ Validate() error }); ok && o.owner != nil {
@@ -541,7 +545,6 @@ func (o *Object) validate(how SiteOptions) error {
 		errs = append(errs, model.Errorf(model.Invalid, "waves: %v", err))
 	}
 
-	app, isApp := doc.(*model.Application)
 	if err := cmp.Or(errs...); err != nil || !isApp || how.CheckTemplates == nil {
 		return err
 	}
@@ -566,11 +569,11 @@ func (o *Object) validateWaves() error {
 }
 
 // isInline reports whether the named file's content is sent inside the object's document instead of being uploaded
-// separately. That applies to small text files of a site's applications in format 2.
+// separately. That applies to small text files of a site's applications.
 func (o *Object) isInline(content string) bool {
 	const most = 64 << 10
 	b := o.Contents[content]
-	return o.whole && fmt.Sprint(o.Doc.Get("format")) == "2" && path.Dir(content) == archive.FilesDir &&
+	return o.whole && !appformat.BehaviorOf(o.Doc).SeparateParts && path.Dir(content) == archive.FilesDir &&
 		b != nil && len(b) <= most && utf8.Valid(b)
 }
 

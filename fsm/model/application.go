@@ -11,8 +11,8 @@ import (
 type Application struct {
 	UUID    string `json:"uuid"`
 	Version int    `json:"version"`
-	// Format is 1 for ComodIT's format, or 2 for Muster's, which adds templates in all strings and fields such as
-	// `when`, `each` and `content`. The default is 2 in YAML, and 1 in JSON.
+	// Format is 1 for an application in ComodIT's format, which is the default in JSON. Otherwise, omit it in YAML, and
+	// keep the value that converting the YAML has set.
 	Format int `json:"format,omitempty"`
 	// Name is the application's name, which is unique in the organization. YAML uses the file's name by default. It is
 	// required in JSON.
@@ -54,6 +54,9 @@ type Application struct {
 	FetchedFrom string `json:"fetchedFrom,omitempty"`
 	Handling
 	SiteMark
+
+	// Behavior is stored with the document, but the API omits it.
+	Behavior Behavior `json:"behavior,omitzero" readonly:"true" internal:"true"`
 
 	expanded bool // it is the result of Expand
 	canPull  bool // the library has another version

@@ -13,8 +13,8 @@ import (
 // Validate checks the whole application. It returns a TooLarge error if the application exceeds MaxFiles or MaxEntries,
 // and otherwise an Invalid error with one message per problem.
 //
-// In a format 2 application, every string is a template. Until such an application has been expanded for a host,
-// Validate checks only what doesn't depend on a host. Expand validates each host's result again.
+// Any string may be a template. Until the application has been expanded for a host, Validate checks only what doesn't
+// depend on a host. Expand validates each host's result again.
 func (a *Application) Validate() error {
 	files := len(a.Files)
 	for _, t := range a.Trees {
@@ -45,11 +45,12 @@ func (a *Application) Validate() error {
 		return c.err()
 	}
 
-	a.validateFormat(&c)
-
 	paths := map[any]string{}
 	for _, p := range a.parts() {
 		paths[p.value] = p.place()
+		if field := untypedField(p.value); field != "" {
+			c.failField(p.place()+"."+field, "the fields of this application cannot be templates: specify the value")
+		}
 	}
 
 	// Handling holds the options that the application and each of its resources can set, such as the drift rule.
@@ -259,13 +260,8 @@ func checkPath(kind, name, where string) error {
 func (a *Application) validateParameters(c *checker) {
 	for i := range a.Parameters {
 		p := &a.Parameters[i]
-		place := ItemPath("parameters", i)
-		c.within(place, func() {
+		c.within(ItemPath("parameters", i), func() {
 			c.check(p.Validate())
-			if p.Generate != 0 && a.Format != Format2 {
-				c.failField(place+".generate", `this needs "format: 2"`)
-			}
-
 			c.unique("parameter name", p.Name)
 			c.unique("parameter key", p.Key)
 		})

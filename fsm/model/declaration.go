@@ -7,11 +7,7 @@ import (
 	"strings"
 )
 
-// Format2 is the Format of an application that is a template. Expand turns it into an ordinary application for one
-// host. The result still has this format.
-const Format2 = 2
-
-// Declaration controls on which hosts, and how many times, a format 2 application declares a resource. Expand evaluates
+// Declaration controls on which hosts, and how many times, an application declares a resource. Expand evaluates
 // and removes both fields.
 type Declaration struct {
 	// When is a condition. The resource is declared only if it is true.
@@ -69,7 +65,7 @@ func InstanceName(declared, key string) string {
 }
 
 // InstanceOf returns the declared name of an instance, such as "site" for "site[shop]", and any other name as it is.
-// Use it only for format 2, whose declared names contain no bracket.
+// Only a literal application can have a bracket in a declared name.
 func InstanceOf(name string) string {
 	if declared, _, ok := strings.Cut(name, "["); ok && strings.HasSuffix(name, "]") && !strings.Contains(declared, "/") {
 		return declared

@@ -91,11 +91,6 @@ func readStruct(dec *jsontext.Decoder, v any) error {
 	}
 
 	if dec.PeekKind() == '{' {
-		// Once all fields are decoded, fill in the names of the parameters.
-		if a, ok := v.(*Application); ok {
-			defer a.nameParameters()
-		}
-
 		// In the resources and handlers of an application, any field may hold a template.
 		return readFields(dec, fieldsOf(fields, s), document.preservedFields(), isPart(v))
 	}

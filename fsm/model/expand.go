@@ -60,7 +60,7 @@ func (p part) failure(err error) *ExpansionError {
 	return &ExpansionError{Part: p.label(), Place: p.place(), Path: path, Err: err}
 }
 
-// Expand turns a format 2 application, in which every string is a template, into the ordinary application for one host.
+// Expand turns an application into the ordinary application for one host.
 // It evaluates "when", "each" and the templates in fields by calling evaluate, which supplies the host's settings and
 // facts and must mask secrets. File contents, and attributes that don't identify a resource, remain templates.
 //
@@ -166,7 +166,7 @@ func (x *expander) originOf(err error) string {
 	return x.origins[instance]
 }
 
-// Unexpanded returns a copy of a format 2 application without its resources and handlers. It is the starting point of
+// Unexpanded returns a copy of an application without its resources and handlers. It is the starting point of
 // an expansion, and stands in for the application on a host where expansion fails.
 func (a *ApplicationRow) Unexpanded() *ApplicationRow {
 	from := &a.Document
@@ -174,7 +174,7 @@ func (a *ApplicationRow) Unexpanded() *ApplicationRow {
 		Templated: a.Templated,
 		Manifests: a.Manifests,
 		Document: Application{
-			Format:        from.Format,
+			Behavior:      from.Behavior,
 			Name:          from.Name,
 			Description:   from.Description,
 			Parameters:    from.Parameters,
@@ -644,7 +644,7 @@ func writeEvaluated(enc *jsontext.Encoder, template string, evaluate resourcetyp
 	return enc.WriteValue(jsontext.Value(result))
 }
 
-// NeedsContent reports whether a file in a format 2 application must have content. A file that is absent or has
+// NeedsContent reports whether a file in an application must have content. A file that is absent or has
 // KeepContent set doesn't need any.
 func (f *File) NeedsContent() bool {
 	return f.Ensure != Absent && !f.KeepContent

@@ -1,52 +1,9 @@
 package model
 
 import (
-	"maps"
 	"slices"
 	"strconv"
 )
-
-// declaresGroups reports whether the user's additional groups are managed. ComodIT's clients send an empty list for a
-// field that is not set, so it means "no groups" only in format 2.
-func (u *UserResource) declaresGroups() bool {
-	namesGroup := slices.ContainsFunc(u.Groups, func(group string) bool { return group != "" })
-	return namesGroup || (u.Groups != nil && u.binding.Expanded)
-}
-
-// passwordAging returns the fields for password aging that are set, by their JSON names.
-func (u *UserResource) passwordAging() map[string]int {
-	set := map[string]int{}
-	for name, days := range map[string]*int{
-		"passwordMaxDays":      u.PasswordMaxDays,
-		"passwordMinDays":      u.PasswordMinDays,
-		"passwordWarnDays":     u.PasswordWarnDays,
-		"passwordInactiveDays": u.PasswordInactiveDays,
-	} {
-		if days != nil {
-			set[name] = *days
-		}
-	}
-
-	return set
-}
-
-// format2Field returns the name of a field that is set and requires format 2, or "".
-func (u *UserResource) format2Field() string {
-	switch aging := u.passwordAging(); {
-	case u.Ensure != "":
-		return "ensure"
-	case u.KeepPassword:
-		return "keepPassword"
-	case u.AccountLocked != nil:
-		return "accountLocked"
-	case u.Expires != "":
-		return "expires"
-	case len(aging) > 0:
-		return slices.Min(slices.Collect(maps.Keys(aging)))
-	}
-
-	return ""
-}
 
 // validateMemberships reports users and groups that disagree about a membership, because each would undo the other.
 func (a *Application) validateMemberships(c *checker) {
@@ -90,7 +47,7 @@ func (u *UserResource) validateAsMember(c *checker, groups []string, usedByUsers
 	for _, group := range groups {
 		if u.Ensure == Absent {
 			c.fail("group %q: members includes %q, who is absent: remove the user from members", group, u.Name)
-		} else if !own[group] && (u.declaresGroups() || usedByUsers[group]) {
+		} else if !own[group] && (u.Groups != nil || usedByUsers[group]) {
 			c.fail("user %q is in the members of group %q: add the group to the user's groups too", u.Name, group)
 		}
 	}
@@ -136,7 +93,7 @@ func (a *Application) orderAccounts() (early, late []Resource) {
 		}
 	}
 
-	mayWait := a.Format == Format2 && len(a.Packages) > 0
+	mayWait := !a.Behavior.UsersFirst && len(a.Packages) > 0
 	for i := range a.Users {
 		if u := &a.Users[i]; mayWait && !neededEarly[u.Name] && u.needsOtherGroup(available) {
 			late = append(late, u)

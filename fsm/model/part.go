@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"reflect"
 	"slices"
@@ -37,7 +38,7 @@ func (a *Application) parts() []part {
 	return out
 }
 
-// isPart reports whether any field of a document may be a template in format 2.
+// isPart reports whether any field of a document may be a template.
 func isPart(v any) bool {
 	switch v.(type) {
 	case declared, *Tree, *Handler:
@@ -172,7 +173,7 @@ func TemplatesIn(value json.RawMessage) []string {
 	return templatesIn(decoded)
 }
 
-// FieldTemplate is a string of a document of format 2 that is a template.
+// FieldTemplate is a string of a document that is a template.
 type FieldTemplate struct {
 	Place string // such as files[1].path
 	Text  string
@@ -202,15 +203,12 @@ func FieldTemplatesOf(r Resource) []FieldTemplate {
 }
 
 // IsTemplate reports whether an application has to be expanded for each host.
-func (a *Application) IsTemplate() bool { return a.Format == Format2 && !a.expanded }
+func (a *Application) IsTemplate() bool { return !a.Behavior.Literal && !a.expanded }
 
-// nameParameters uses the key as the name of each unnamed parameter in a format 2 application.
-func (a *Application) nameParameters() {
-	for i := range a.Parameters {
-		if p := &a.Parameters[i]; a.Format == Format2 && p.Name == "" {
-			p.Name = p.Key
-		}
-	}
+// HasComputedDefault reports whether the default of one of the parameters of k is a template.
+func HasComputedDefault(k TemplatedRow, p *Parameter) bool {
+	app, ok := k.(*ApplicationRow)
+	return ok && app.Document.IsTemplate() && len(TemplatesIn(p.Value)) > 0
 }
 
 // untypedField returns the name of the first field of v that holds a template instead of a value of the field's type,
@@ -230,44 +228,19 @@ func untypedField(v preserver) string {
 	return ""
 }
 
-// refuseFormat2 reports an error if a part uses a feature that requires format 2.
-func (c *checker) refuseFormat2(p part) {
-	d := p.declaration()
-	field := ""
-	f, isFile := p.value.(*File)
-	switch {
-	case len(d.When) > 0:
-		field = "when"
-	case len(d.Each) > 0:
-		field = "each"
-	case isFile && f.Content != nil:
-		field = "content"
-	case isFile && f.Literal:
-		field = "verbatim"
-	default:
-		field = cmp.Or(format2Field(p.value), untypedField(p.value))
-	}
-
-	if field != "" {
-		c.failField(p.place()+"."+field, `this needs "format: 2"`)
-	}
-}
-
-// validateFormat checks the format number of an application that doesn't need expanding. Unless the application is the
-// result of Expand, it also rejects the fields that require format 2.
-func (a *Application) validateFormat(c *checker) {
-	if a.Format < 0 || a.Format > Format2 {
-		c.failAt("format", "format is %d: use 2, or leave it out", a.Format)
-	}
-
-	if !a.expanded {
+// PartFields yields the path of each resource, tree and handler, such as "files[2]", with the names of the fields that
+// it sets.
+func (a *Application) PartFields() iter.Seq2[string, []string] {
+	return func(yield func(string, []string) bool) {
 		for _, p := range a.parts() {
-			c.refuseFormat2(p)
+			if !yield(p.place(), slices.Sorted(maps.Keys(declaredFields(p.value)))) {
+				return
+			}
 		}
 	}
 }
 
-// validateTemplate validates a format 2 application, in which every string is a template, before it is expanded for a
+// validateTemplate validates an application before it is expanded for a
 // host. It checks everything that doesn't depend on a host: unknown fields, parameters, fields without templates, and
 // the resources that handlers refer to.
 func (a *Application) validateTemplate(c *checker) {
@@ -491,7 +464,7 @@ func (a *Application) MayHaveService(name string) bool {
 	})
 }
 
-// IsPlain reports whether a resource in a format 2 application is identical on all hosts that have it: it has no "each"
+// IsPlain reports whether a resource in an application is identical on all hosts that have it: it has no "each"
 // field, and no field other than "when" is a template. It returns false for nil.
 func IsPlain(r Resource) bool {
 	d, ok := r.(declared)
@@ -499,7 +472,7 @@ func IsPlain(r Resource) bool {
 		!slices.ContainsFunc(FieldTemplatesOf(r), func(t FieldTemplate) bool { return !strings.HasSuffix(t.Place, ".when") })
 }
 
-// IsConditional reports whether a resource in a format 2 application has a "when" condition.
+// IsConditional reports whether a resource in an application has a "when" condition.
 func IsConditional(r Resource) bool {
 	d, ok := r.(declared)
 	return ok && len(d.declaration().When) > 0

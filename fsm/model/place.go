@@ -78,38 +78,3 @@ func (c *checker) validator(f *File) {
 		c.fail("file %q: %v", f.Name, err)
 	}
 }
-
-// format2Field returns the name of the first field of a resource or handler that uses a feature added in format 2 of
-// applications, such as "ensure" on a file, or "" if there is none. Validation uses it to reject such fields in the
-// older format. checker.refuseFormat2 detects templates separately.
-func format2Field(v preserver) string {
-	nameIf := func(field string, isSet bool) string {
-		if isSet {
-			return field
-		}
-
-		return ""
-	}
-
-	switch v := v.(type) {
-	case *File:
-		return cmp.Or(nameIf("ensure", v.Ensure != ""), nameIf("keepContent", v.KeepContent),
-			nameIf("validate", len(v.Validator) > 0), nameIf("place", v.Place != ""))
-	case *Directory:
-		return cmp.Or(nameIf("ensure", v.Ensure != ""), nameIf("place", v.Place != ""))
-	case *Package:
-		return cmp.Or(nameIf("ensure", v.Latest()), nameIf("recommends", v.Recommends != nil),
-			nameIf("repository", v.Repository != ""))
-	case *Service:
-		return cmp.Or(nameIf("running", v.Running != nil), nameIf("health", v.Health != ""),
-			nameIf("startTimeout", v.StartTimeout != nil))
-	case *UserResource:
-		return v.format2Field()
-	case *GroupResource:
-		return cmp.Or(nameIf("ensure", v.Ensure != ""), nameIf("system", v.System), nameIf("members", v.Members != nil))
-	case *Handler:
-		return nameIf("on", v.FollowsResources())
-	}
-
-	return ""
-}

@@ -35,10 +35,6 @@ type Warning struct {
 
 // validateRequirements checks FollowedBy and Warnings.
 func (a *Application) validateRequirements(c *checker) {
-	if a.Format != Format2 && len(a.FollowedBy)+len(a.Warnings) > 0 {
-		c.fail("followedBy and warnings require format 2: set the format, or remove them")
-	}
-
 	if max(len(a.FollowedBy), len(a.Warnings)) > maxRequirements {
 		c.fail("followedBy and warnings can each have at most %d items", maxRequirements)
 		return

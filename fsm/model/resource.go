@@ -71,10 +71,6 @@ func (u *UserResource) Apply() (string, map[string]any) {
 	user.UID = resourcetype.ManagedID(u.UID)
 	user.LoginGroup = u.PrimaryGroup()
 	user.GID = nil
-	if !u.declaresGroups() {
-		user.Groups = nil
-	}
-
 	return "Create user " + u.Name, ensured(&user)
 }
 
@@ -127,9 +123,11 @@ func (f *File) Apply() (string, map[string]any) {
 
 func (s *Service) Ref() ResourceRef { return ResourceRef{TypeServices, s.Name, s.Name} }
 
-// FollowsFiles reports whether the service restarts when a file of its application changes. A format 2 application
-// lists another application's service without a state, so that handlers can name it. Only they restart it.
-func (s *Service) FollowsFiles() bool { return s.Runs() != nil || !s.binding.Expanded }
+// FollowsFiles reports whether one of the application's services restarts when a file changes. An application lists
+// another one's service without a state, so that handlers can name it. Only they restart it.
+func (a *Application) FollowsFiles(s *Service) bool {
+	return s.Runs() != nil || a.Behavior.OwnsAllServices
+}
 
 // Switched reports whether the service should run now and at boot (on), or neither.
 func (s *Service) Switched(on bool) bool {

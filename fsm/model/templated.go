@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // Templated is the common part of the rows of applications, platforms and distributions. It contains the state of files
@@ -95,7 +96,12 @@ func (c *checker) checkLists(files []File, parameters []Parameter) {
 		c.check(CheckName("file", files[i].Name))
 		c.unique("file name", files[i].Name)
 		c.delimiter(&files[i])
-		c.refuseFormat2(part{"files", i, &files[i]})
+		declared := declaredFields(&files[i])
+		for _, field := range strings.Fields("when each content verbatim ensure keepContent validate place") {
+			if declared[field] != nil || untypedField(&files[i]) == field {
+				c.failField(ItemPath("files", i)+"."+field, "only the files of applications have this field: remove it")
+			}
+		}
 	}
 
 	for i := range parameters {

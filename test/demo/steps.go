@@ -31,8 +31,7 @@ roles:
 `
 
 // applicationFile has a file from a template, and a script that a handler runs when a setting changes.
-const applicationFile = `format: 2
-parameters:
+const applicationFile = `parameters:
   - {key: greeting, value: Have a good day.}
   - {key: admins, value: [alice, bob]}
 directories: [{name: log, path: /var/log}]

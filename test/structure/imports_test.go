@@ -60,6 +60,8 @@ func rules() []rule {
 		{[]string{"deploy"}, nil, nil, "the installer knows only addresses and files"},
 		{[]string{"fsm/model/filetree"}, nil, []string{"fsm/model"}, "server, client and agent read the same trees"},
 		{[]string{"library"}, nil, []string{"fsm/model", "fsm/model/ordered"}, "the library is data"},
+		{[]string{"core/appyaml", "core/comodit/appformat"}, nil, []string{"fsm/model"},
+			"server, client and agent read the same applications"},
 		{[]string{"fsm/seal"}, nil, nil, "sealing imports nothing of ours"},
 		{[]string{"internal/jsonschema"}, nil, nil, "checking values imports nothing of ours"},
 		{[]string{"internal/redact"}, nil, nil, "server, client, agent and drivers mask secrets in the same way"},
@@ -135,6 +137,11 @@ func TestImportTable(t *testing.T) {
 			// imports only the model
 			may = append(may, "fsm/model/filetree")
 
+			// read an application's document, and import only the model
+			if slices.Contains(may, "fsm/model/ordered") {
+				may = append(may, "core/appyaml", "core/comodit/appformat")
+			}
+
 			// check strings and values
 			may = append(may, "internal/allow", "internal/exactjson", "internal/resourcetype", "internal/jsonschema",
 				"internal/pattern", "internal/redact", "internal/selector", "internal/typo")
@@ -161,8 +168,8 @@ func TestImportTable(t *testing.T) {
 // coreLayers returns the names of the packages in core, from the lowest layer to the highest.
 func coreLayers() [][]string {
 	return [][]string{
-		{"lookup"},
-		{"revision", "notify", "sites", "usage"},
+		{"lookup", "appformat"},
+		{"appyaml", "revision", "notify", "sites", "usage"},
 		{"resolve"},
 		{"plan", "account", "auditexport", "inventory"},
 		{"agents", "advisory"},

@@ -1,5 +1,5 @@
 // Translates between a setting and the value of its form.
-import { isTemplate } from "./format2.js";
+import { isTemplate } from "./application.js";
 import { formOf, hasSecrets, isSecret, MASK, textField, toText, typeOf } from "./schema.js";
 
 const FORMATS = {

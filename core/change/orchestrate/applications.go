@@ -6,6 +6,7 @@ import (
 	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -16,7 +17,7 @@ import (
 // taken.
 func CreateApplication(tx *state.Tx, orgID string, doc model.Application) (*model.ApplicationRow, error) {
 	// The steps below modify the document's files and parameters, which the caller may share.
-	doc, err := cloneOf(doc)
+	doc, err := appformat.Decode(model.ToJSON(doc))
 	if err != nil {
 		return nil, err
 	}
@@ -72,8 +73,8 @@ func UpdateApplication(
 }
 
 // WriteApplication is like UpdateApplication, but also replaces the files, their inline content and the parameters, all
-// in one revision. A file without inline content keeps its current content. A document that specifies both format 2 and
-// a name replaces the whole application instead of being merged into it.
+// in one revision. A file without inline content keeps its current content. A whole document replaces the application
+// instead of being merged into it.
 func WriteApplication(
 	tx *state.Tx, orgID, appID string, document []byte, t delivery.Trigger,
 ) (*model.ApplicationRow, error) {
@@ -135,24 +136,24 @@ func patchedApplication(
 		return doc, err
 	}
 
-	// A patch that specifies both a name and format 2 (in which fields can be templates) is a complete document, so
-	// fields that it omits are removed.
-	replacesAll := withParts && doc.IsTemplate() && model.Sends(patch, "format") && model.Sends(patch, "name")
-	if replacesAll {
+	if withParts && appformat.IsReplacement(patch, &doc) {
 		if doc, err = model.Decode[model.Application](patch); err != nil {
 			return doc, err
 		}
 	}
 
 	doc.ClearServerFields()
-	if err := storePasswords(tx, app, &doc, &app.Document); err != nil {
-		return doc, err
-	}
-
 	if !withParts {
 		doc.Files = old.Files
 		doc.Parameters = old.Parameters
-		return doc, nil
+	}
+
+	if err := appformat.Translate(&doc); err != nil {
+		return doc, err
+	}
+
+	if err := storePasswords(tx, app, &doc, &app.Document); err != nil || !withParts {
+		return doc, err
 	}
 
 	if err := prepareFiles(tx, app, &doc); err != nil {

@@ -45,10 +45,8 @@ func CreateFile(tx *state.Tx, orgID, ofID string, doc model.File) (model.File, e
 	}
 
 	// Clients upload the content in their next request, and hosts must not get an empty file in between.
-	if a, ok := k.(*model.ApplicationRow); ok && isFirstWrite {
-		if isComplete := a.Document.IsTemplate() && (doc.Content != nil || !doc.NeedsContent()); !isComplete {
-			delivery.MarkIncomplete(tx, orgID)
-		}
+	if _, ok := k.(*model.ApplicationRow); ok && isFirstWrite && doc.Content == nil && doc.NeedsContent() {
+		delivery.MarkIncomplete(tx, orgID)
 	}
 
 	return document.DescribeFile(k, model.FileNamed(k, doc.Name)), nil
@@ -236,7 +234,7 @@ func CreateParameter(tx *state.Tx, orgID, ofID string, doc model.Parameter) (mod
 		return model.Parameter{}, err
 	}
 
-	if a, ok := object.(*model.ApplicationRow); ok && a.Document.IsTemplate() && doc.Name == "" {
+	if a, ok := object.(*model.ApplicationRow); ok && !a.Document.Behavior.SeparateParts && doc.Name == "" {
 		doc.Name = doc.Key
 	}
 

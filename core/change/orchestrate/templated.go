@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -36,6 +37,12 @@ func checkUnlocked(k model.TemplatedRow) error {
 
 // putTemplated validates and stores an application, platform or distribution.
 func putTemplated(tx *state.Tx, k model.TemplatedRow) error {
+	if a, ok := k.(*model.ApplicationRow); ok {
+		if err := appformat.Translate(&a.Document); err != nil {
+			return err
+		}
+	}
+
 	if err := k.Check(); err != nil {
 		return err
 	}

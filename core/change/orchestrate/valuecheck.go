@@ -127,7 +127,7 @@ func CheckParameter(of model.TemplatedRow, param *model.Parameter, checker *json
 			param.Name, param.Key)
 	}
 
-	if a, ok := of.(*model.ApplicationRow); ok && a.Document.IsTemplate() && len(model.TemplatesIn(param.Value)) > 0 {
+	if model.HasComputedDefault(of, param) {
 		return nil // the default contains templates, so it is checked when they are expanded
 	}
 

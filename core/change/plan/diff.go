@@ -208,10 +208,8 @@ func (s step) draft() Draft {
 		return Install(s.View, e.after.ctx)
 	}
 
-	// In format 1, only handlers restart services after a setting changes. A new default acts like a setting.
 	app := s.current.app
-	isSettings := !isEdited || (!s.options.Force && differsOnlyInDefaults(s.old.app, app))
-	if !app.Document.IsTemplate() && isSettings && !s.isSwitched() {
+	if app.Document.Behavior.HandlersRestart && s.changesOnlySettings() {
 		return e.settingsDraft()
 	}
 
@@ -228,6 +226,11 @@ func (s step) draft() Draft {
 	}
 
 	return e.draft()
+}
+
+// changesOnlySettings reports whether nothing but settings may differ. A new default acts like a setting.
+func (s step) changesOnlySettings() bool {
+	return !s.options.Force && !s.isSwitched() && (!s.isEdited() || differsOnlyInDefaults(s.old.app, s.current.app))
 }
 
 // changedKeys returns the sorted keys whose handlers are due, and whose readers have to be compared.
@@ -326,9 +329,9 @@ func (s step) describeReport() (what, names string) {
 	return what, model.FirstNames(changed, maxNamed)
 }
 
-// differsOnlyInDefaults reports whether two versions of a format 1 application differ in nothing but their parameters.
+// differsOnlyInDefaults reports whether two versions of an application differ in nothing but their parameters.
 func differsOnlyInDefaults(old, cur *model.ApplicationRow) bool {
-	if cur.Document.Format == model.Format2 || hasSameParameters(old, cur) {
+	if hasSameParameters(old, cur) {
 		return false
 	}
 

@@ -125,7 +125,7 @@ func (e edit) changes(key string) bool {
 func (e edit) unchangedFiles(keys []string, o *backlog) map[model.ResourceRef]bool {
 	previous := e.before.app
 	cur := e.after.app
-	if previous.Document.Format != cur.Document.Format {
+	if previous.Document.Behavior != cur.Document.Behavior {
 		return nil
 	}
 

@@ -148,9 +148,9 @@ func (re *Renderer) entry(
 	return secrets, owners, nil
 }
 
-// attribute renders the templates in the value of one attribute. In format 1, the older application format, the results
-// are strings. In format 2, whose resources are marked as Expanded, they keep their JSON types. afterRender is called
-// with the result and the error of each template, and returns the error to report.
+// attribute renders the templates in the value of one attribute. If the application was expanded, the results keep
+// their JSON types. Otherwise they are strings. afterRender is called with the result and the error of each template,
+// and returns the error to report.
 func (re *Renderer) attribute(
 	definition resourcetype.Definition,
 	name string,

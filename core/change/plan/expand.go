@@ -21,7 +21,7 @@ import (
 	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
-// compiled holds the parsed templates of a format 2 application. All hosts share it.
+// compiled holds the parsed templates of an application. All hosts share it.
 type compiled struct {
 	templates map[string]parsed             // templates in fields and defaults, by their text
 	uses      freemarker.Uses               // variables that those templates read, and the keys of parameters
@@ -53,8 +53,12 @@ type expansionKey struct {
 // compiledKey is the cache key of compiled.
 type compiledKey indexKey
 
-// compile parses the templates of an application of format 2. The result is cached for each version of its row.
+// compile parses the templates of an application. The result is cached for each version of its row.
 func compile(r state.Reader, app *model.ApplicationRow) *compiled {
+	if app.Document.Behavior.Literal {
+		return &compiled{usage: &usage{}}
+	}
+
 	key := compiledKey{app, app.Version}
 	if c, ok := state.NodeCache(r).Get(key).(*compiled); ok {
 		return c
@@ -65,8 +69,8 @@ func compile(r state.Reader, app *model.ApplicationRow) *compiled {
 	return c
 }
 
-// newCompiled parses the templates in the fields and parameter defaults of a format 2 application (one in which any
-// field can be a template), and compiles its parameter schemas. It also records which variables and facts the templates
+// newCompiled parses the templates in the fields and parameter defaults of an application, and
+// compiles its parameter schemas. It also records which variables and facts the templates
 // read, so that hosts that agree on those can share one cached expansion, that is, one evaluated copy of the
 // application. Parse errors are stored with their templates, and reported on use.
 func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
@@ -169,10 +173,6 @@ func (c *compiled) usesIn(r state.Reader, value json.RawMessage) (uses freemarke
 
 // withDependents returns keys, and the parameters whose defaults may read one of them, directly or through others.
 func withDependents(r state.Reader, app *model.ApplicationRow, keys []string) []string {
-	if !app.Document.IsTemplate() {
-		return keys
-	}
-
 	c := compile(r, app)
 	keys = slices.Clone(keys)
 	for _, p := range app.Document.Parameters {
@@ -189,7 +189,7 @@ func withDependents(r state.Reader, app *model.ApplicationRow, keys []string) []
 func CheckApplication(r state.Reader, app *model.ApplicationRow) error {
 	doc := &app.Document
 
-	// In the older format, only the items of the "resources" list have templates in the document.
+	// In a literal application, only the items of the "resources" list have templates in the document.
 	if err := checkEntryTemplates(r, app); err != nil || !doc.IsTemplate() {
 		return err
 	}
@@ -242,7 +242,7 @@ func (c *compiled) checkDefaults(parameters []model.Parameter) error {
 	return nil
 }
 
-// Expansion returns a context's application as it applies to its host, which for format 2 means expanded. If the
+// Expansion returns a context's application as it applies to its host, which means expanded. If the
 // expansion fails, it returns the application without resources, and an Invalid error that names the application, field
 // and host. The row is nil if the application was deleted. It is shared, and must not be modified.
 func Expansion(r revision.View, ctx *model.ContextRow) (*model.ApplicationRow, error) {
@@ -305,7 +305,7 @@ func Installed(r revision.View, orgID, hostID, appName string) (*model.ContextRo
 	return ctx, app, err
 }
 
-// expandFor expands a format 2 application (one in which any field can be a template) for a host: it evaluates the
+// expandFor expands an application for a host: it evaluates the
 // templates in its fields with the settings that the host inherits through chain, which yields a plain list of
 // resources. Secrets, and settings that the permission check see hides, are replaced by masks, so the result can be
 // cached and shown. The result is shared and must not be modified.
@@ -314,6 +314,10 @@ func Installed(r revision.View, orgID, hostID, appName string) (*model.ContextRo
 func expandFor(
 	r state.Reader, host *model.HostRow, app *model.ApplicationRow, chain resolve.Chain, see resolve.See,
 ) (*model.ApplicationRow, error) {
+	if app.Document.Behavior.Literal {
+		return app, nil
+	}
+
 	chain.Templated = app
 	renderer, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool {
 		return !secret && see(o, false)

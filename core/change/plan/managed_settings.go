@@ -16,7 +16,7 @@ import (
 // yet.
 func MissingSecrets(r revision.View, ctx *model.ContextRow) (missing []model.Parameter) {
 	app, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
-	if !ok || !app.Document.IsTemplate() { // in format 1, "generate" is only an unknown field
+	if !ok {
 		return nil
 	}
 

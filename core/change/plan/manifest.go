@@ -114,9 +114,5 @@ func (rec *recording) chain(r state.Reader) resolve.Chain { return rec.Chain(r, 
 
 // expansion is like Expansion for the recorded inputs. It omits the checks that depend on the rest of the host.
 func (rec *recording) expansion(r state.Reader) (*model.ApplicationRow, error) {
-	if !rec.app.Document.IsTemplate() {
-		return rec.app, nil
-	}
-
 	return expandFor(r, rec.host, rec.app, rec.chain(r), resolve.SeeAll)
 }

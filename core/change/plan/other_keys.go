@@ -71,10 +71,7 @@ func addDocumentKeys(used freemarker.Uses, r state.Reader, k model.TemplatedRow)
 	}
 
 	used = addUses(used, entryUses(r, app.OrgID, app.Document.Entries...))
-	if app.Document.IsTemplate() {
-		used = addUses(used, compile(r, app).uses)
-	}
-
+	used = addUses(used, compile(r, app).uses)
 	for _, h := range app.Document.Handlers {
 		for _, on := range h.On {
 			used.Names[on] = true

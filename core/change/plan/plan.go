@@ -89,7 +89,7 @@ type planner struct {
 	arriving map[string]bool
 
 	former   Reactions  // the reactions before an edit
-	reacting []reacting // the format 2 applications that have resources in the draft
+	reacting []reacting // the applications that have resources in the draft
 }
 
 // newPlanner begins a draft for an application on a host. It returns nil if host or application was deleted.
@@ -244,7 +244,7 @@ func (p *planner) restartShared(first map[string]*model.Service) {
 		s, shared := first[own.Name]
 		if !shared || (s.Runs() == nil && own.Runs() != nil) {
 			first[own.Name] = own
-		} else if len(p.files) > 0 && mayRun(s) && p.app.Document.Services[i].FollowsFiles() {
+		} else if len(p.files) > 0 && mayRun(s) && p.app.Document.FollowsFiles(&p.app.Document.Services[i]) {
 			title, want := s.Apply()
 			t := p.taskFor(s, VerbApply, title)
 			t.Restart = slices.Clone(p.files)
@@ -471,28 +471,34 @@ func (p *planner) onHost(r model.Resource) (model.Resource, error) {
 	case *model.Service:
 		return p.withSharedHealth(ServiceOn(p.ctx, r)), nil
 	case *model.UserResource:
-		if r.Password == "" || r.Ensure == model.Absent || strings.ContainsAny(r.Password[:1], "$!*") {
-			return r, nil
-		}
-
-		// Hashing is slow on purpose, and "each" can repeat it thousands of times.
-		if model.BindingOf(r).Each != "" {
-			budget := p.renderer().budget
-			if err := budget.Spend(freemarker.Cost{Steps: stepsPerPassword * (1 + len(r.Password)/64)}); err != nil {
-				stopIfCanceled(budget)
-				withoutPassword := *r
-				withoutPassword.Password = ""
-				return &withoutPassword, err
-			}
-		}
-
-		u := *r
-		err := error(nil)
-		u.Password, err = passwordHash(p.r, p.app.OrgID, r.Name, r.Password)
-		return &u, err
+		return p.userOnHost(*r)
 	}
 
 	return r, nil
+}
+
+// userOnHost does the work of onHost for a copy of a user.
+func (p *planner) userOnHost(user model.UserResource) (_ *model.UserResource, err error) {
+	if p.app.Document.Behavior.IgnoresEmptyGroups && strings.Join(user.Groups, "") == "" {
+		user.Groups = nil
+	}
+
+	if user.Password == "" || user.Ensure == model.Absent || strings.ContainsAny(user.Password[:1], "$!*") {
+		return &user, nil
+	}
+
+	// Hashing is slow on purpose, and "each" can repeat it thousands of times.
+	if model.BindingOf(&user).Each != "" {
+		budget := p.renderer().budget
+		if err := budget.Spend(freemarker.Cost{Steps: stepsPerPassword * (1 + len(user.Password)/64)}); err != nil {
+			stopIfCanceled(budget)
+			user.Password = ""
+			return &user, err
+		}
+	}
+
+	user.Password, err = passwordHash(p.r, p.app.OrgID, user.Name, user.Password)
+	return &user, err
 }
 
 // content renders a file for the host. It stores the digest in the task and the content in the draft, under the number
@@ -612,7 +618,7 @@ func (p *planner) keepWatchedState(res model.Resource, task *model.Task) {
 
 // followsFiles reports whether a service of the current application restarts on this host when a file changes.
 func (p *planner) followsFiles(s *model.Service) bool {
-	return s.FollowsFiles() && mayRun(ServiceOn(p.ctx, s))
+	return p.app.Document.FollowsFiles(s) && mayRun(ServiceOn(p.ctx, s))
 }
 
 // addJoiningMembers tells the agent which members of a group may not exist yet, because the application creates them

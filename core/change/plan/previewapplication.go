@@ -35,14 +35,13 @@ func PreviewApplication(
 	}
 
 	chain := resolve.ListedChain(r, owner)
-	expanded := app
 	chain.Templated = app
-	if app.Document.IsTemplate() {
-		// Installing the application would generate its missing secrets, so use masks in their place.
-		chain.AssumeGenerated(r, host)
-		if expanded, err = expandFor(r, host, app, chain, see); err != nil {
-			return model.Application{}, err
-		}
+
+	// Installing the application would generate its missing secrets, so use masks in their place.
+	chain.AssumeGenerated(r, host)
+	expanded, err := expandFor(r, host, app, chain, see)
+	if err != nil {
+		return model.Application{}, err
 	}
 
 	renderer, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool {
@@ -85,14 +84,14 @@ func PreviewApplication(
 // declaredFilePath returns the path of the declaration in doc from which a file was expanded.
 func declaredFilePath(doc *model.Application, file *model.File) string {
 	return model.ItemPath("files", slices.IndexFunc(doc.Files, func(f model.File) bool {
-		return f.Name == file.Name || (doc.IsTemplate() && f.Name == model.InstanceOf(file.Name))
+		return f.Name == file.Name || f.Name == model.InstanceOf(file.Name)
 	}))
 }
 
 // declaredEntryPath is like declaredFilePath for an item of "resources".
 func declaredEntryPath(doc *model.Application, entry *model.Entry) string {
 	return model.ItemPath("resources", slices.IndexFunc(doc.Entries, func(e model.Entry) bool {
-		hasName := e.Name == entry.Name || (doc.IsTemplate() && e.Name == model.InstanceOf(entry.Name))
+		hasName := e.Name == entry.Name || e.Name == model.InstanceOf(entry.Name)
 		return hasName && e.Type == entry.Type
 	}))
 }
@@ -103,6 +102,7 @@ func previewDocument(doc model.Application, vars variables) model.Application {
 	doc.Files = slices.Clone(doc.Files)
 	doc.Entries = slices.Clone(doc.Entries)
 	doc.Parameters = slices.Clone(doc.Parameters)
+	doc.Behavior = model.Behavior{}
 	doc.Users = slices.Clone(doc.Users)
 	for i, u := range doc.Users {
 		if u.Password != "" {

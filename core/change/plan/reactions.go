@@ -32,14 +32,9 @@ type Reactions struct {
 }
 
 // ReactionsOf returns the actions that an application's handlers run when its resources change on the machine, and
-// which resources trigger each action. The application's templates must already be expanded. Applications in the older
-// format 1 have no reactions.
+// which resources trigger each action. The application's templates must already be expanded.
 func ReactionsOf(doc *model.Application) Reactions {
 	out := Reactions{doc: doc, notifies: map[string][]string{}}
-	if doc.Format != model.Format2 {
-		return out
-	}
-
 	for i := range doc.Handlers {
 		handler := &doc.Handlers[i]
 		if !handler.FollowsResources() {
@@ -157,7 +152,7 @@ type reacting struct {
 
 // reactions returns the reactions of the current application, and registers the application for addReactions.
 func (p *planner) reactions() reacting {
-	if p.app == nil || p.app.Document.Format != model.Format2 { // a host may have no application
+	if p.app == nil || p.app.Document.Behavior.HandlersRestart { // a host may have no application
 		return reacting{}
 	}
 

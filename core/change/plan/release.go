@@ -213,7 +213,7 @@ func (m *removal) classify(
 			continue
 		}
 
-		if service, ok := res.(*model.Service); ok && !service.FollowsFiles() {
+		if service, ok := res.(*model.Service); ok && !p.app.Document.FollowsFiles(service) {
 			m.handlersOnly[sharedKey(ref.Type, ref.Key)] = service
 		}
 

@@ -32,7 +32,7 @@ type Renderer struct {
 	derived    map[string][]model.Source // settings that each computed variable depends on, by name
 
 	see      resolve.See         // nil: nothing is masked
-	compiled *compiled           // nil unless the application has format 2
+	compiled *compiled           // nil unless the application is expanded for each host
 	defaults variables           // its defaults that apply and are templates; load replaces them by their values
 	bound    model.Binding       // list item and secret field of the resource being rendered
 	items    map[string]itemList // evaluated lists, by their "each" expression
@@ -84,7 +84,7 @@ func resolveChain(r state.Reader, orgID string, chain resolve.Chain, see resolve
 		orgID:   orgID,
 	}
 
-	// Only an application whose fields are templates (format 2) has computed defaults and repeated resources.
+	// Only an application whose fields are templates has computed defaults and repeated resources.
 	if chain.Template() != nil {
 		renderer.defaults = variables{}
 		renderer.items = map[string]itemList{}
@@ -110,8 +110,8 @@ func resolveChain(r state.Reader, orgID string, chain resolve.Chain, see resolve
 		if see != nil {
 			masked := renderer.noteSources(setting, see)
 
-			// Whatever the caller may not see is masked. There is one exception, for format 2 (where renderer.defaults is
-			// not nil): an empty secret stays empty if the caller may see its owner's ordinary settings. A template must be able
+			// Whatever the caller may not see is masked. There is one exception, if the application is expanded (so that
+			// renderer.defaults is not nil): an empty secret stays empty if the caller may see its owner's ordinary settings. A template must be able
 			// to test whether an optional secret was specified, and a mask would make it look set.
 			if renderer.defaults == nil || string(setting.Value) != `""` || !see.Owners(setting) {
 				setting = masked

@@ -100,8 +100,9 @@ func hasHandler(app *model.ApplicationRow, key string) bool {
 	return slices.ContainsFunc(app.Document.Handlers, func(h model.Handler) bool { return h.Triggers(key) })
 }
 
-// settingsDraft is like draft, for changed settings of a format 1 application: first the resources that now render
-// differently, then the handlers of the changed keys. The draft has no tasks if the settings change nothing there.
+// settingsDraft is like draft, for changed settings of an application with Behavior.HandlersRestart: first the
+// resources that now render differently, then the handlers of the changed keys.
+// The draft has no tasks if the settings change nothing there.
 func (e edit) settingsDraft() Draft {
 	p := e.after
 	handled := slices.DeleteFunc(slices.Clone(e.keys), func(key string) bool { return !hasHandler(p.app, key) })
@@ -256,7 +257,7 @@ func (p *planner) inputs(declared *model.File) string {
 		parts = append(parts, string(model.ToJSON(hostSeenBy(p.r, p.data.chain, p.host))))
 	}
 
-	if p.data.compiled != nil { // in format 2, list items and computed defaults may depend on any setting
+	if p.data.compiled != nil { // list items and computed defaults may depend on any setting
 		uses.Any = true
 		parts = append(parts, declared.Name, model.BindingOf(declared).Each, FactsDigest(p.r, p.host.ID, p.ctx.ID))
 	}

@@ -16,11 +16,6 @@ import (
 func sharedExpansion(
 	view revision.View, installed *model.ContextRow, chain resolve.Chain, digest string,
 ) (*model.ApplicationRow, error) {
-	app := chain.Application()
-	if !app.Document.IsTemplate() {
-		return app, nil
-	}
-
 	type key struct{ manifest string }
 	if expanded, ok := state.TxCache(view).Get(key{digest}).(*model.ApplicationRow); ok {
 		host, _ := state.Get[model.HostRow](view, installed.HostID) // the chain has found it

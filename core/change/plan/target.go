@@ -148,7 +148,7 @@ func record(tx *state.Tx, view revision.View, installed *model.ContextRow) (Inst
 func shapeOf(r state.Reader, expanded *model.ApplicationRow, m *manifest) string {
 	type key struct{ expanded *model.ApplicationRow }
 	shape := m.App
-	if expanded.Document.Format == model.Format2 {
+	if !expanded.Document.Behavior.Literal {
 		shape += state.Cached(r, key{expanded}, func() string { return state.Digest(model.ToJSON(expanded.Document)) })
 	}
 

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/internal/freemarker"
 )
 
-// The variables that only format 2 has.
+// The variables that only expanded applications have.
 const (
 	FactsVariable = "_facts"
 	itemVariable  = "item"
@@ -72,7 +72,7 @@ func (re *Renderer) facts(host *model.HostRow) variables {
 	return DecodeFacts(re.r, host.OrgID, FactsDigest(re.r, host.ID, contextID))
 }
 
-// load sets the data that templates are rendered with to vars. For a format 2 application, in which any field can be a
+// load sets the data that templates are rendered with to vars. For an application in which any field can be a
 // template, it first adds the host's facts, and then evaluates the parameter defaults that are templates, in order, so
 // that each can read the earlier ones. Both are also added to vars. An error is stored in re.err, and fails every later
 // rendering.
@@ -303,7 +303,7 @@ func WithComputedDefaults(
 ) []resolve.Effective {
 	r := revision.ViewOf(latest, ctx.HostID)
 	p := newPlanner(r, ctx)
-	if p == nil || p.app.Document.Format != model.Format2 {
+	if p == nil {
 		return settings
 	}
 

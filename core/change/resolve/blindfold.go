@@ -129,7 +129,7 @@ func (c Chain) Blindfolded(r state.Reader, setting Effective) (_ Effective, isHi
 		return setting, false
 	}
 
-	// Format 2 lets templates test whether an optional secret is set.
+	// The templates of an expanded application can test whether an optional secret is set.
 	if c.Template() != nil && string(setting.Value) == `""` {
 		return setting, false
 	}

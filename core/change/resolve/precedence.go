@@ -179,7 +179,7 @@ func (c Chain) variableOf(row *model.SettingRow) (string, bool) {
 	return key, c.roles != nil && c.Application().Name == name
 }
 
-// Template returns the application of a chain if it has format 2, or nil.
+// Template returns the application of a chain if it is expanded for each host, or nil.
 func (c Chain) Template() *model.ApplicationRow {
 	if app, ok := c.Templated.(*model.ApplicationRow); ok && app.Document.IsTemplate() {
 		return app

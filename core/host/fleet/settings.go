@@ -183,8 +183,7 @@ func (r *resolver) value(row *model.SettingRow, app model.TemplatedRow) json.Raw
 	switch {
 	case row == nil && app != nil:
 		p := model.ParameterFor(app, r.key)
-		if a, ok := app.(*model.ApplicationRow); p != nil && ok && a.Document.IsTemplate() &&
-			len(model.TemplatesIn(p.Value)) > 0 {
+		if p != nil && model.HasComputedDefault(app, p) {
 			r.q.warn("on some hosts the setting has a default that is a template, and counts as not set: " +
 				"select by what that reads")
 		} else if p != nil {

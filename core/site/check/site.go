@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/core/appyaml"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
@@ -165,7 +166,7 @@ func (c *checker) addApplication(d site.Declaration) {
 		return
 	}
 
-	doc, err := model.Decode[model.Application](model.ToJSON(d.Doc))
+	doc, err := appformat.Decode(model.ToJSON(d.Doc))
 	if err != nil {
 		return // ReadSite has reported it
 	}

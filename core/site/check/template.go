@@ -62,12 +62,12 @@ func (c *checker) checkTexts() {
 // texts returns the strings of the application's YAML, and the templates in its files and trees directories.
 func (app *application) texts() []*template {
 	var all []*template
-	isComodIT := app.row != nil && !app.row.Document.IsTemplate()
+	isLiteral := app.row != nil && app.row.Document.Behavior.Literal
 	for _, text := range appyaml.Texts(app.Node) {
 		// If the application is decoded, its files are added below, with their delimiters.
 		isContent := text.List == "files" && text.Field == contentField
 		isKnownFile := isContent && (app.row != nil || text.Item.Get("template") != nil)
-		if !isKnownFile && (!isComodIT || text.List == "resources") {
+		if !isKnownFile && (!isLiteral || text.List == "resources") {
 			all = append(all, &template{Text: text})
 		}
 	}

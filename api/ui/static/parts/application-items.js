@@ -1,6 +1,6 @@
 // Writes of one item in a list of an application's document, such as a package or a handler.
 import { STRICT } from "../api.js";
-import { fromPartForm, partForm } from "../format2.js";
+import { fromPartForm, partForm } from "../application.js";
 import { same } from "../schema.js";
 import { command } from "../text.js";
 import { openEdit } from "./edit-form.js";

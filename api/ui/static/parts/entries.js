@@ -1,6 +1,6 @@
 // The entries of an application's list "resources", with forms that are made from the schemas of their collections.
 import { html } from "../vendor/preact.js";
-import { conditionColumn } from "../format2.js";
+import { conditionColumn } from "../application.js";
 import { formOf, propertyOf, textField, toText } from "../schema.js";
 import { command, sentence } from "../text.js";
 import { itemActions } from "./application-items.js";

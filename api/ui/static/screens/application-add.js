@@ -1,6 +1,7 @@
 // The dialog that adds an application: an empty one, or a copy from the library.
 import { html, useState } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
+import { asExpanded } from "../comodit.js";
 import { formOf } from "../schema.js";
 import { command, sentence } from "../text.js";
 import { Dialog } from "../parts/dialog.js";
@@ -36,7 +37,7 @@ function writeOf(org, entry, { name, description }) {
     const request = {
       method: "POST",
       path: orgPath(org, "applications", ""),
-      body: { format: 2, name, description }, // words:allow
+      body: asExpanded({ name, description }),
     };
     return { request, line: command("app", "create", { f: `${name}.yaml`, org }) };
   }

@@ -1,9 +1,10 @@
-// The tab Definition of an application. Except in ComodIT's format, it edits the whole application with its contents,
+// The tab Definition of an application. If it is expanded, this edits the whole application with its contents,
 // beside the result on a host.
 import { html, useEffect, useMemo, useRef, useState } from "../vendor/preact.js";
 import { orgPath, send, STRICT, withQuery } from "../api.js";
+import { CANNOT_CONVERT, isExpanded } from "../comodit.js";
 import { useEdit } from "../draft.js";
-import { isFormat2, written } from "../format2.js";
+import { written } from "../application.js";
 import { command } from "../text.js";
 import { fromYAML, toYAML } from "../yaml.js";
 import { CopyButton } from "../parts/copy.js";
@@ -43,8 +44,7 @@ function useConversion(org, body, delayMs = 0) {
 }
 
 function faultOf(edited, name) {
-  if (!isFormat2(edited))
-    return "Remove the line format: 1. This page cannot convert an application to ComodIT's format.";
+  if (!isExpanded(edited)) return CANNOT_CONVERT;
   return edited.name !== name && `Keep the name ${name}. Change the name in the menu of this page.`;
 }
 
@@ -156,7 +156,7 @@ function Document({ definition, source, stored }) {
 }
 
 export default function ApplicationDocument(definition) {
-  const whole = isFormat2(definition.doc);
+  const whole = isExpanded(definition.doc);
   const source = useDocument(whole && withQuery(definition.path, { contents: true }), { on: ["application"] });
   const printed = useConversion(definition.org, whole && source.data && { document: source.data });
 

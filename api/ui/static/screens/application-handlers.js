@@ -1,6 +1,7 @@
 // The tab Handlers: what an application does when a setting or a resource changes, as sentences.
 import { html } from "../vendor/preact.js";
-import { conditionColumn, isFormat2 } from "../format2.js";
+import { conditionColumn } from "../application.js";
+import { isExpanded } from "../comodit.js";
 import { formOf, textField } from "../schema.js";
 import { itemActions } from "../parts/application-items.js";
 import { menuColumn } from "../parts/definition.js";
@@ -41,7 +42,7 @@ function handlerForm(app) {
   ];
   const keys = new Set([
     ...app.parameters.map(({ key }) => key),
-    ...(isFormat2(app) ? watched : []),
+    ...(isExpanded(app) ? watched : []),
     ...app.handlers.flatMap((handler) => handler.on ?? []),
     ...MOMENTS.keys(),
   ]);
@@ -73,7 +74,7 @@ export default function Handlers(definition) {
   const { edit, menu } = itemActions(definition, "handlers", "handler", handlerForm(doc));
   const add = (style) => writable && html`<button class=${style} onClick=${() => edit()}>Add handler</button>`;
   if (doc.handlers.length === 0) {
-    const text = isFormat2(doc)
+    const text = isExpanded(doc)
       ? "Services restart when their files change. A handler does something else, such as a reload or a command."
       : "A handler restarts a service or runs a script when a setting changes. Files are written again without one.";
     return html`<${Card}><${EmptyState} title="No handlers yet" text=${text}>${add("btn primary")}<//><//>`;

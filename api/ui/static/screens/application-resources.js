@@ -1,7 +1,8 @@
 // The tab Resources: what an application puts on a machine besides its files.
 import { html } from "../vendor/preact.js";
 import { apiPath } from "../api.js";
-import { conditionColumn } from "../format2.js";
+import { conditionColumn } from "../application.js";
+import { supports } from "../comodit.js";
 import { useData } from "../live.js";
 import { formOf, textField, toText } from "../schema.js";
 import { definitionCommand, sentence } from "../text.js";
@@ -9,70 +10,84 @@ import { itemActions } from "../parts/application-items.js";
 import { menuColumn } from "../parts/definition.js";
 import { chooseUpload } from "../parts/edit-form.js";
 import { Entries, entryMenu } from "../parts/entries.js";
+import { ErrorMessage } from "../parts/error.js";
 import { handlingFields } from "../parts/handling.js";
 import { Menu } from "../parts/menu.js";
 import { Card, EmptyState } from "../parts/page.js";
 import { Table } from "../parts/table.js";
 
-const lines = (pretty, description) => ({ type: "array", items: { type: "string" }, pretty, description });
-const name = textField("Name", { required: true });
-const placed = {
-  name,
+/** The lists of an application, with the attributes that have a column. */
+const COLUMNS = {
+  packages: ["name"],
+  services: ["name", "enabled", "health"],
+  directories: ["name", "path", "owner", "group", "mode"],
+  trees: ["name", "path", "owner", "group", "mode", "templates"],
+  users: ["name", "fullName", "groups", "home", "shell"],
+  groups: ["name", "gid"],
+  repositories: ["name", "location", "components"],
+};
+
+/** A tree is a set of files, so it has no resource type with a schema. */
+const TREE_FIELDS = {
+  name: textField("Name", { required: true }),
   path: textField("Path", { required: true, code: true }),
   owner: textField("Owner", { default: "root", half: true }),
   group: textField("Group", { default: "root", half: true }),
   mode: textField("Mode", { code: true }),
+  templates: {
+    type: "array",
+    items: { type: "string" },
+    pretty: "Templates",
+    description: "Patterns of the files to render, like *.conf.",
+  },
 };
 
-/** The lists of an application. Each field that is not advanced has a column. */
-const KINDS = [
-  { list: "packages", noun: "package", fields: { name } },
-  {
-    list: "services",
-    noun: "service",
-    fields: {
-      name,
-      enabled: { pretty: "State", enum: [true, false, null], enumNames: ["Running", "Stopped", "Left as it is"] },
-      health: textField("Health check", { code: true, description: "A shell command that succeeds if it works." }),
-      startTimeout: { type: "integer", pretty: "Start timeout in seconds", advanced: true },
-    },
+/** The attributes that all types have. handlingFields and partForm provide their fields. */
+const COMMON = ["drift", "driftAttempts", "driftWait", "risky", "when", "each"];
+
+/** The fields for which the name of the attribute is a poor label. */
+const WORDING = {
+  uid: { pretty: "UID" },
+  gid: { pretty: "GID" },
+  health: { pretty: "Health check" },
+  enabled: {
+    pretty: "State",
+    description: undefined,
+    select: false,
+    enum: [true, false, null],
+    enumNames: ["Running", "Stopped", "Left as it is"],
   },
-  { list: "directories", noun: "directory", fields: placed },
-  {
-    list: "trees",
-    noun: "tree",
-    fields: { ...placed, templates: lines("Templates", "Patterns of the files to render, like *.conf.") },
-  },
-  {
-    list: "users",
-    noun: "user",
-    fields: {
-      name,
-      fullName: textField("Full name"),
-      groups: lines("Groups"),
-      home: textField("Home", { code: true }),
-      shell: textField("Shell", { code: true }),
-      uid: { type: "integer", pretty: "UID", advanced: true },
-      loginGroup: textField("Primary group", { advanced: true }),
-      password: textField("Password hash", { secret: true, advanced: true }),
-      system: { type: "boolean", pretty: "System user", advanced: true },
-    },
-  },
-  { list: "groups", noun: "group", fields: { name, gid: { type: "integer", pretty: "GID" } } },
-  {
-    list: "repositories",
-    noun: "repository",
-    fields: {
-      name,
-      location: textField("Location", {
-        required: true,
-        code: true,
-        description: "A URL, or URL SUITE COMPONENT as in sources.list.",
-      }),
-      components: lines("Components"),
-    },
-  },
-];
+};
+
+/** Returns the field of a form for one attribute of a resource type. */
+function fieldOf({ list, schema }, key) {
+  const attribute = schema.properties[key];
+  return {
+    ...attribute,
+    pretty: sentence(key.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)),
+    description: attribute.description.replaceAll("`", "").replace(/ YAML .*/, ""),
+    required: schema.required.includes(key),
+    secret: attribute["x-secret"],
+    advanced: !COLUMNS[list].includes(key),
+    code: attribute.type === "string" && !/name$/i.test(key),
+    // A switch could not leave the attribute unmanaged.
+    ...(attribute.type === "boolean" && {
+      select: true,
+      enum: [undefined, true, false],
+      enumNames: ["Default", "Yes", "No"],
+    }),
+    ...WORDING[key],
+  };
+}
+
+/** Returns the noun and the fields for one of an application's lists. */
+function kindOf(doc, list, collections) {
+  if (list === "trees") return { list, noun: "tree", fields: TREE_FIELDS };
+  const type = collections.find((collection) => collection.list === list);
+  const keys = [...new Set([...COLUMNS[list], ...Object.keys(type.schema.properties)])];
+  const offered = keys.filter((key) => !COMMON.includes(key) && supports(doc, type.schema, key));
+  return { list, noun: type.noun, fields: Object.fromEntries(offered.map((key) => [key, fieldOf(type, key)])) };
+}
 
 function cellText(field, value = null) {
   if (field.enum) return field.enumNames[field.enum.indexOf(value)] ?? toText(value);
@@ -117,12 +132,13 @@ function Resources({ definition, kind }) {
 }
 
 export default function ApplicationResources(definition) {
-  const { data, loading } = useData("/collections/", { on: [] });
-  if (loading) return null;
-  const collections = data?.items ?? [];
+  const { data, error } = useData("/collections/", { on: [] });
+  if (!data) return html`<${ErrorMessage} error=${error} />`;
+  const collections = data.items;
+  const kinds = Object.keys(COLUMNS).map((list) => kindOf(definition.doc, list, collections));
   const hasEntries = definition.doc.resources?.length > 0;
-  const used = KINDS.filter(({ list }) => definition.doc[list]?.length > 0);
-  const items = KINDS.map(({ list, noun, fields }) => ({
+  const used = kinds.filter(({ list }) => definition.doc[list]?.length > 0);
+  const items = kinds.map(({ list, noun, fields }) => ({
     label: sentence(noun),
     run: itemActions(definition, list, noun, formOf({ ...fields, ...handlingFields })).edit,
   }));

@@ -1,7 +1,8 @@
 // The dialog that replaces a copy with the library's version.
 import { html, useState } from "../vendor/preact.js";
 import { apiPath, orgPath, withQuery } from "../api.js";
-import { written } from "../format2.js";
+import { written } from "../application.js";
+import { forYAML } from "../comodit.js";
 import { MASK, toText } from "../schema.js";
 import { command } from "../text.js";
 import { toYAML } from "../yaml.js";
@@ -15,7 +16,7 @@ import { WriteDialog } from "../parts/write.js";
 const KEPT = ["name", "copyOf", "drift", "driftAttempts", "driftWait"];
 
 const compared = (doc) =>
-  toYAML(Object.fromEntries(Object.entries(written(doc)).filter(([key]) => !KEPT.includes(key))));
+  toYAML(Object.fromEntries(Object.entries(forYAML(written(doc))).filter(([key]) => !KEPT.includes(key))));
 
 /** Returns a copy with the library's defaults in place of the masked defaults, which cannot be compared. */
 function withDefaults(copy, { parameters = [] }) {

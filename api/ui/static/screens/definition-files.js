@@ -1,8 +1,9 @@
 // The tab Files: the templates of a definition, an editor, and the result on a host.
 import { html, useMemo } from "../vendor/preact.js";
 import { apiPath } from "../api.js";
+import { asExpanded, isExpanded } from "../comodit.js";
 import { readDraft, useEdit } from "../draft.js";
-import { authored, conditionText, fromPartForm, isFormat2, partForm, written } from "../format2.js";
+import { authored, conditionText, fromPartForm, partForm, written } from "../application.js";
 import { useData } from "../live.js";
 import { param, setParams, urlWith } from "../router.js";
 import { formOf, textField } from "../schema.js";
@@ -39,7 +40,7 @@ function fileSchema(kind) {
   });
 }
 
-/** The fields of a file that ComodIT's format lacks. partForm adds the rest. */
+/** The fields of a file that only an expanded application has. partForm adds the rest. */
 const contentFields = {
   verbatim: {
     type: "boolean",
@@ -68,7 +69,7 @@ function fileForm({ kind, doc }, file) {
   return partForm(
     doc,
     "files",
-    { properties: { ...properties, ...(isFormat2(doc) && { ...content, ...contentFields }) } },
+    { properties: { ...properties, ...(isExpanded(doc) && { ...content, ...contentFields }) } },
     file,
   );
 }
@@ -93,16 +94,16 @@ function editFile(definition, file) {
 }
 
 /**
- * Returns the request that renders a template. Except in ComodIT's format, it sends the application with only this
+ * Returns the request that renders a template. For an expanded application, it sends a document with only this
  * file, which may have many instances.
  */
 function previewBody({ kind, name, doc }, file, template) {
-  if (!isFormat2(doc)) {
+  if (!isExpanded(doc)) {
     const owner = kind === "application" ? { application: name } : { context: kind };
     return { ...owner, template, delimiter: file.template?.delimiter ?? file.delimiter };
   }
   return {
-    document: written({ format: 2, name, parameters: doc.parameters, files: [{ ...file, content: template }] }),
+    document: asExpanded(written({ name, parameters: doc.parameters, files: [{ ...file, content: template }] })),
   };
 }
 
@@ -154,7 +155,7 @@ function File({ definition, file }) {
   const text = binary ? undefined : edit.value;
   const request = useMemo(() => upload(path, text), [text]);
   const absent = file.ensure === "absent";
-  const choice = useHostChoice(definition, isFormat2(doc));
+  const choice = useHostChoice(definition, isExpanded(doc));
   const { host, none } = choice;
   const preview = usePreview(
     host?.path,
@@ -188,7 +189,7 @@ function File({ definition, file }) {
             none &&
             html`
               <span class="end truncate">
-                The result appears once ${isFormat2(doc) ? "there is a host" : `a host has this ${kind}`}.
+                The result appears once ${isExpanded(doc) ? "there is a host" : `a host has this ${kind}`}.
               </span>
             `
           }

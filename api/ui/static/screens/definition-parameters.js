@@ -1,7 +1,8 @@
 // The tab Parameters: the settings that a definition declares, with a builder for their schemas.
 import { html } from "../vendor/preact.js";
 import { apiPath } from "../api.js";
-import { allowTemplates, isFormat2 } from "../format2.js";
+import { allowTemplates } from "../application.js";
+import { isExpanded } from "../comodit.js";
 import { describe, formOf, textField, typeOf } from "../schema.js";
 import { definitionCommand } from "../text.js";
 import { menuColumn } from "../parts/definition.js";
@@ -94,7 +95,9 @@ export default function Parameters({ path, doc, flags, writable }) {
         })),
       initial: { schema: { type: "string" } },
       schema: (value) =>
-        isFormat2(doc) ? allowTemplates(parameterForm(value, true), { value: parameter?.value }) : parameterForm(value),
+        isExpanded(doc)
+          ? allowTemplates(parameterForm(value, true), { value: parameter?.value })
+          : parameterForm(value),
       toRequest: ({ key, name, description, schema, value, generate }) => ({
         // A secret default is absent for those who may not see it, and stays.
         body: {

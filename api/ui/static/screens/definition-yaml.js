@@ -1,8 +1,9 @@
 // The tab Definition: the whole document as YAML.
 import { html, useMemo } from "../vendor/preact.js";
 import { STRICT } from "../api.js";
+import { forYAML } from "../comodit.js";
 import { useEdit } from "../draft.js";
-import { authored } from "../format2.js";
+import { authored } from "../application.js";
 import { same, typeOf } from "../schema.js";
 import { command, commandOf, sentence } from "../text.js";
 import { fromYAML, toYAML } from "../yaml.js";
@@ -15,9 +16,8 @@ import { SaveText } from "../parts/text-edit.js";
 const COLLECTIONS = ["files", "parameters", "settings"]; // an update of the document ignores them
 
 function shownOf(kind, doc) {
-  // Without this line, a copy of the text would be read in Muster's own format.
-  const format = kind === "application" ? { format: 1 } : {};
-  const shown = authored({ ...format, name: doc.name, description: doc.description, ...doc, ...format });
+  const fields = authored({ name: doc.name, description: doc.description, ...doc });
+  const shown = kind === "application" ? forYAML(fields) : fields;
   for (const key of COLLECTIONS) shown[key] &&= shown[key].map(authored);
   return shown;
 }

@@ -1,6 +1,7 @@
 // The first-run guide. Each step completes itself when the server reports its result.
 import { html, useEffect, useState } from "../vendor/preact.js";
 import { hostPath, orgPath } from "../api.js";
+import { asExpanded } from "../comodit.js";
 import { onHosts, useFleet } from "../fleet.js";
 import { useData } from "../live.js";
 import { setPreference } from "../preferences.js";
@@ -15,8 +16,7 @@ import { confirmWrite, WriteForm } from "../parts/write.js";
 import { Enroll } from "./add-hosts.js";
 
 const greeting = "/etc/muster-example/greeting";
-const example = {
-  format: 2,
+const example = asExpanded({
   name: "example",
   description: "A greeting, and a script that edits it to show drift",
   parameters: [{ key: "greeting", value: "Hello", schema: { type: "string" } }],
@@ -35,7 +35,7 @@ const example = {
     },
   ],
   handlers: [{ name: "edit", do: [{ action: "execute", resource: "file://edit" }] }],
-};
+});
 
 function Step({ position, title, done, active, result, children }) {
   return html`

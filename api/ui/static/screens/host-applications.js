@@ -1,6 +1,6 @@
 import { html } from "../vendor/preact.js";
 import { apiPath, orgPath } from "../api.js";
-import { isFormat2 } from "../format2.js";
+import { isExpanded } from "../comodit.js";
 import { roleURL } from "../levels.js";
 import { useData } from "../live.js";
 import { orgURL } from "../router.js";
@@ -27,7 +27,7 @@ function resourcesOf(app) {
 /** Returns the application as the host has it, with its conditions and lists expanded. */
 function useApplication(org, path, name, reads) {
   const stored = useData(reads && orgPath(org, "applications", name), { on: ["application"] });
-  const expands = isFormat2(stored.data);
+  const expands = isExpanded(stored.data);
   const values = useData(expands && path + apiPath("applications", name, "explanations", ""));
   const expanded = usePreview(
     path,

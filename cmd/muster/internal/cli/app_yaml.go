@@ -8,7 +8,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/appyaml"
-	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
@@ -38,8 +38,8 @@ func (s *session) decodeEditedApplication(text []byte) (*ordered.Object, error) 
 	return app.Document, nil
 }
 
-// checkKeepsFormat returns a usage error if an update would convert an application from ComodIT's format, although the
-// text that the command has read doesn't ask for that. The same text means something else in the two formats.
+// checkKeepsFormat returns a usage error if an update would convert an application, although the file that the command
+// has read doesn't ask for that.
 func (s *session) checkKeepsFormat(update client.Op) error {
 	if s.application == nil || !s.application.ImpliesFormat {
 		return nil
@@ -47,12 +47,15 @@ func (s *session) checkKeepsFormat(update client.Op) error {
 
 	name := update.Params["app"]
 	current, err := s.cl.Direct().GetApplication(s.ctx, update.Params["org"], name, client.WithObfuscate(true))
-	if err != nil || current.Format == model.Format2 {
+	if err != nil {
 		return err
 	}
 
-	return usagef(`application %s is in ComodIT's format: add the line "format: 1" to keep that, or "format: %d" to `+
-		"convert the application", name, model.Format2)
+	if err := appformat.CheckKept(&current); err != nil {
+		return usageError(err)
+	}
+
+	return nil
 }
 
 // withApplicationLines adds positions to the server's errors about the application that the command has read, if any.

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
@@ -107,10 +109,6 @@ func (n noun) send(s *session, op client.Op, text []byte) error {
 		return err
 	}
 
-	if err := s.checkKeepsFormat(op); err != nil {
-		return err
-	}
-
 	fields := doc.Map()
 	if err := n.resetMissingFields(s, op, fields); err != nil {
 		return err
@@ -132,13 +130,7 @@ func (n noun) editor(s *session, path string, text []byte, lastErr error) ([]byt
 		head += "#\n# It was not accepted:\n#   " + output.OneLine(lastErr.Error()) +
 			"\n# Correct it, or leave it unchanged to cancel.\n"
 	} else {
-		// An update merges into an application in ComodIT's format.
-		if n.Name == "application" && bytes.HasPrefix(text, []byte("format: 1\n")) {
-			head += "# Fields that you remove keep their values. "
-		} else {
-			head += "# This is the whole " + n.word + ". "
-		}
-
+		head += "# " + cmp.Or(appformat.EditingAdvice(text), "This is the whole "+n.word+".") + " "
 		head += "To cancel, leave the text unchanged or delete all of it.\n"
 		if fields := n.elsewhere(); len(fields) > 0 {
 			head += "# Use other commands to change these fields: " + strings.Join(fields, ", ") + ".\n"

@@ -1,8 +1,6 @@
-// What screens need to know about applications in Muster's own format, as opposed to ComodIT's.
+// What screens need to know about the documents of applications.
+import { isExpanded } from "./comodit.js";
 import { formOf, propertyOf, textField, toText, typeOf } from "./schema.js";
-
-/** Reports whether a definition is a template that is expanded for each host. */
-export const isFormat2 = (doc) => doc?.format === 2;
 
 /** Reports whether a value is a string that computes something. */
 export const isTemplate = (value) => typeof value === "string" && /\$\{|<#/.test(value);
@@ -69,37 +67,11 @@ const EACH = textField("For each", {
   description: "A list or an object, like ${sites}. Templates then read ${item}.",
 });
 
-const days = (pretty) => ({ type: "integer", pretty, description: "In days, or -1 for no limit." });
-const ACCOUNT_FIELDS = {
-  users: {
-    keepPassword: { type: "boolean", pretty: "Let the user change the password" },
-    accountLocked: { pretty: "Logins", enum: [true, false], enumNames: ["Locked", "Allowed"] },
-    expires: textField("Expires", { description: "A date, like 2031-12-31, or never." }),
-    passwordMaxDays: days("Maximum password age"),
-    passwordMinDays: days("Minimum password age"),
-    passwordWarnDays: days("Warning before the password expires"),
-    passwordInactiveDays: days("Grace period after the password expires"),
-  },
-  groups: {
-    system: { type: "boolean", pretty: "System group" },
-    members: {
-      type: "array",
-      items: { type: "string" },
-      pretty: "Members",
-      description: "All other members are removed.",
-    },
-  },
-};
-
-/** Returns the form of a part in a list of an application, with the fields that ComodIT's format lacks. */
+/** Returns the form of a part in a list of an application, with the fields that decide where it is declared. */
 export function partForm(doc, list, { properties }, part) {
-  if (!isFormat2(doc)) return formOf(properties);
+  if (!isExpanded(doc)) return formOf(properties);
   const added = {
-    ...(["files", "directories", "users", "groups"].includes(list) && { ensure: ENSURE }),
-    ...(list === "packages" && {
-      ensure: { ...ENSURE, enum: [...ENSURE.enum, "latest"], enumNames: [...ENSURE.enumNames, "Latest"] },
-    }),
-    ...ACCOUNT_FIELDS[list],
+    ...(list === "files" && { ensure: ENSURE }),
     when: WHEN,
     ...(!["trees", "handlers"].includes(list) && { each: EACH }),
   };
