@@ -27,8 +27,7 @@ func meaningOf(b bool) meaning {
 	return no
 }
 
-// enabled says whether the unit counts as enabled. Together with running, it implements the table of states in
-// agent/resource/DESIGN.md.
+// enabled says whether the unit counts as enabled.
 func (u unit) enabled() meaning {
 	switch u.file {
 	case "enabled":
