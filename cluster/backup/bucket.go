@@ -1,5 +1,4 @@
-// Package backup stores encrypted snapshots of a cluster in an S3 bucket, and also uploads its audit records. See
-// ../DESIGN.md for the naming and retention rules.
+// Package backup stores encrypted snapshots of a cluster in an S3 bucket, and also uploads its audit records.
 package backup
 
 import (
