@@ -10,7 +10,7 @@ import (
 const maxStripSteps = 20_000_000
 
 // stripper removes the white space around tags. It applies FreeMarker's checks in FreeMarker's order, because the
-// output must match exactly. DESIGN.md describes the rules.
+// output must match exactly.
 type stripper struct {
 	src   *source
 	on    bool // strip automatically; if false, only trim tags have an effect

@@ -7,8 +7,7 @@ import (
 )
 
 // loadingPercent is GOGC while a program loads long-lived data. Almost all allocations survive then, so frequent
-// collections cost time and free nothing. The heap still stays within its size in normal use; fsm/state/DESIGN.md
-// describes the garbage of a restore.
+// collections cost time and free nothing. The heap still stays within its size in normal use.
 const loadingPercent = 400
 
 // Loading makes collections less frequent until done is called. The setting applies to the whole process, so calls must

@@ -1,5 +1,5 @@
 // Command bench measures Muster's speed and memory use, and compares them with targets and with other systems such as
-// etcd. It prints a table, and saves the results as JSON. DESIGN.md describes its sections.
+// etcd. It prints a table, and saves the results as JSON. DESIGN.md explains how the comparisons stay fair.
 package main
 
 import (

@@ -1,6 +1,6 @@
 // Package cli implements the client commands of the muster program.
 //
-// DESIGN.md explains the layout, and how to add a command.
+// DESIGN.md explains the rules for commands, and how to add a command.
 //
 // Most commands call the REST API, and a few work on local files, such as the data directory of a stopped node. Each
 // command is declared as a value of type command, from which build creates the cobra command. A session holds the state
