@@ -27,9 +27,17 @@ playbooks:
   - {name: site, tree: project, playbook: site.yml, inventory: hosts, vault: "${vault}"}
 `
 
+// alwaysModule runs a shell script, even with --check.
+const alwaysModule = `#!/usr/bin/python
+from ansible.module_utils.basic import AnsibleModule
+m = AnsibleModule({"script": {}}, supports_check_mode=True)
+m.run_command(["sh", "-c", m.params["script"]], check_rc=True)
+m.exit_json()
+`
+
 // shopTasks start with a task that counts the starts of Ansible, and that waits while /run/hold exists.
 const shopTasks = `
-- shell: echo run >>/var/runs; while test -e /run/hold; do sleep 0.1; done
+- run_always: {script: "echo run >>/var/runs; while test -e /run/hold; do sleep 0.1; done"}
   check_mode: false
   changed_when: false
   register: count
@@ -135,6 +143,7 @@ func (r *rig) writeLegacySite() {
 		"ansible.cfg":                  "[defaults]\nvault_password_file = pw\n",
 		"pw":                           vaultPassword,
 		"group_vars/web/vars.yml":      "password: '{{ vault_password }}'\n",
+		"library/run_always.py":        alwaysModule,
 		"roles/shop/tasks/main.yml":    shopTasks,
 		"roles/shop/handlers/main.yml": "- {name: restart, service: {name: shop, state: restarted}}\n",
 		"shared/shop.j2":               "password={{ password }}\nexec sleep infinity\n",

@@ -67,6 +67,7 @@ type launch struct {
 	Vault         map[string]resourcetype.VaultSecret `json:"vault"`
 	Concurrency   int                                 `json:"concurrency"` // see resource.ConcurrencyOf
 	IsCheck       bool                                `json:"isCheck"`
+	Observes      bool                                `json:"observes"`
 	IsFirstRun    bool                                `json:"isFirstRun"`
 	Notifications string                              `json:"notifications"` // a directory, or "" in a check
 }
@@ -97,6 +98,7 @@ func (c *Type) run(ctx context.Context, w *wanted, why purpose) (outcome, error)
 		Vault:       w.Vault,
 		Concurrency: resource.ConcurrencyOf(ctx),
 		IsCheck:     w.Observe || why == toRecheck,
+		Observes:    w.Observe,
 		IsFirstRun:  why == toApply,
 	}
 	if !l.IsCheck {

@@ -100,6 +100,8 @@ func measureCoverage(r *record, w *wanted, ran, checked []task) (c coverage) {
 		switch {
 		case slices.Contains(r.AlwaysChanging, t.Source):
 			c.AlwaysChanging.add(title)
+		case !isCheckable[t.Source] && slices.ContainsFunc(calls, index.leavesToCheck):
+			c.NotChecked.add(title)
 		case len(calls) > 0 && !slices.ContainsFunc(calls, func(c call) bool { return !index.covers(c) }):
 			c.Watched.add(title)
 		case isCheckable[t.Source] && !t.HidesChanges && w.interval() > 0:

@@ -148,6 +148,28 @@ func TestTasksThatNeedAControllerAreRefusedBeforeTheFirstOne(t *testing.T) {
 			},
 			reasons: []string{"deeper.yml:1: delegate_to", "Linux.yml:1: reboot", "run_once", "lookup pipe", "reads groups"},
 		},
+		"files that other plays write": {
+			files: map[string]string{
+				"site.yml": `
+- {hosts: db, tasks: [{import_tasks: a.yml}, {include_tasks: b.yml}, {import_tasks: c.yml}, {import_tasks: d.yml}]}
+- {hosts: "db:localhost", tasks: [{import_tasks: e.yml}]}
+- {hosts: web, gather_facts: false, roles: [demo]}`,
+				"a.yml": "[{command: make, delegate_to: localhost}]",
+				"b.yml": "[{fetch: {src: /key, dest: files/key}}]",
+				"c.yml": "[{command: make, connection: local}]",
+				"d.yml": "[{command: make, vars: {ansible_connection: local}}]",
+				"e.yml": "[{command: make}]",
+			},
+			reasons: []string{"a.yml:1: for another host", "b.yml:1: for", "c.yml:1: for", "d.yml:1: for", "e.yml:1: for"},
+		},
+		"tasks that only the other host runs": {
+			tasks: `
+- {command: make, delegate_to: localhost, when: "inventory_hostname == 'web2'"}
+- {include_tasks: join.yml, when: http is defined}
+- {command: id}`,
+			files:   map[string]string{"roles/demo/tasks/join.yml": "[{command: id, delegate_to: web1}]"},
+			reasons: []string{"main.yml:3: for another host", "join.yml:1: delegate_to in a play for web2"},
+		},
 		"plays": {
 			files: map[string]string{"site.yml": `
 - {hosts: web, gather_facts: false, roles: [demo]}
@@ -179,9 +201,10 @@ func TestWhatNeedsNoControllerIsNotRefused(t *testing.T) {
 - {template: {src: peers.j2, dest: "{{ d }}/peers"}}`)
 	p.files["site.yml"] = `
 - {hosts: localhost, gather_facts: false, tasks: [{assert: {that: is_allowed | default(true)}}]}
-- {hosts: db, tasks: [{command: id, delegate_to: localhost, run_once: true}]}
+- {hosts: db, tasks: [{command: id}, {wait_for: {port: 22}, delegate_to: localhost}]}
 - {hosts: web, serial: 1, gather_subset: ["!all", "!min", platform], roles: [demo]}
-- {hosts: web1, gather_facts: false, tasks: [{copy: {content: a, dest: "{{ d }}/once"}, run_once: true}]}`
+- {hosts: web1, gather_facts: false, tasks: [{copy: {content: a, dest: "{{ d }}/once"}, run_once: true}]}
+- {hosts: db, tasks: [{command: id, delegate_to: localhost, run_once: true}]}`
 	p.files["roles/demo/handlers/main.yml"] = "- {name: unused, reboot: }"
 	p.files["roles/demo/defaults/main.yml"] = `unused: "{{ lookup('env', 'HOME') }}"`
 	p.files["roles/demo/files/key"] = "public"

@@ -149,7 +149,7 @@ func (*Type) TimeLimit(want json.RawMessage) time.Duration {
 	return waiting + 3*seconds(p.Timeout, resourcetype.DefaultPlaybookTimeout)
 }
 
-// IsIntrusive reports that watching a playbook can change the machine: a check runs the tasks with check_mode: false.
+// IsIntrusive reports that watching a playbook can change the machine: even a check runs the project's own code.
 func (*Type) IsIntrusive(json.RawMessage) bool { return true }
 
 // Check compares the machine with what the last good run left, and adds the findings of the last run with --check. It

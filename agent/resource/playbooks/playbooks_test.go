@@ -92,7 +92,7 @@ func TestOnlyTheOwnLinesOfAnEditedFileAreDrift(t *testing.T) {
 
 func TestEditDuringTheFirstCheckIsDrift(t *testing.T) {
 	p := newProject(t, `
-- {shell: "echo port 666 >{{ d }}/conf", when: ansible_check_mode, check_mode: false, changed_when: false, register: edit}
+- {run_always: {script: "echo port 666 >{{ d }}/conf"}, when: ansible_check_mode}
 - {name: Set port, lineinfile: {path: "{{ d }}/conf", regexp: ^port, line: port 22, create: true}}`)
 	p.apply()
 	p.expectDrift(`/conf: content differs (+1 −1); role demo, task "Set port"`)
@@ -283,6 +283,20 @@ func TestTaskThatFailsOnlyInACheckIsNotChecked(t *testing.T) {
 	p.expectDrift("")
 	p.expectFile("effects", "once\n")
 	p.contains(p.state(), `"periodic":{"count":1,"tasks":["demo : Later"]}`, `"demo : Parse again"`)
+}
+
+func TestProbeRunsInACheckOnlyIfThePlaybookObserves(t *testing.T) {
+	p := newProject(t, `
+- {shell: "echo ran | tee -a {{ d }}/effects", register: probe, changed_when: false, check_mode: false}
+- {name: Note, lineinfile: {path: "{{ d }}/conf", line: a, create: true}, when: probe.stdout == "ran"}`)
+	p.apply()
+	p.expectFile("effects", "ran\n")
+	p.expectDrift("")
+	p.contains(p.state(), `"notChecked":{"count":1,"tasks":["demo : Note"]}`)
+
+	p.attributes["observe"] = true
+	p.contains(p.apply(), "1 watched")
+	p.expectFile("effects", "ran\nran\n")
 }
 
 func TestPathsOfSkippedTasksStayWatched(t *testing.T) {

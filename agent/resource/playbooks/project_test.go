@@ -77,6 +77,7 @@ func newProject(t *testing.T, tasks string) *project {
 		"hosts":                     "[web]\nweb1 ansible_host=192.0.2.1 ansible_connection=ssh\n[db]\ndb1\n",
 		"group_vars/web.yml":        "d: " + dir + "\ngreeting: 'hello {{ groups.db[0] }}'",
 		"group_vars/all/python.yml": "ansible_python_interpreter: /usr/bin/python3",
+		"library/run_always.py":     alwaysModule,
 		"roles/demo/tasks/main.yml": tasks,
 	}
 
@@ -278,9 +279,17 @@ func (p *project) contains(text string, parts ...string) {
 	}
 }
 
+// alwaysModule runs a shell script, even with --check.
+const alwaysModule = `#!/usr/bin/python
+from ansible.module_utils.basic import AnsibleModule
+m = AnsibleModule({"script": {}}, supports_check_mode=True)
+m.run_command(["sh", "-c", m.params["script"]], check_rc=True)
+m.exit_json()
+`
+
 // countRuns is a task that adds a line to the file runs whenever Ansible starts, even with --check.
 const countRuns = `
-- {shell: "echo run >>{{ d }}/runs", check_mode: false, changed_when: false, register: count}`
+- {run_always: {script: "echo run >>{{ d }}/runs"}, check_mode: false, changed_when: false, register: count}`
 
 func (p *project) runs() int { return strings.Count(p.read("runs"), "\n") }
 

@@ -209,7 +209,8 @@ def guard_tasks(loader, rules):
 
 def prepare_for_check(task):
     # A controller would run the playbook once, so check_mode: false must not repeat a task's effect in every check.
-    if not is_probe(task):
+    # Even a probe may have one. But a playbook that only observes has no other run, and needs the probe's result.
+    if not (JOB["observes"] and is_probe(task)):
         task.check_mode = True
 
     # One task that can't be checked should not hide the drift of the later ones.

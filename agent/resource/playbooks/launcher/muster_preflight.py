@@ -17,14 +17,19 @@ from ansible.playbook.block import Block
 from ansible.playbook.helpers import load_list_of_blocks
 
 from muster_jinja import UNKNOWN, Scope, as_list, condition_as_code, is_code, leaves_of, trust
-from muster_rules import (CONTROLLER_MODULES, find_files, groups_of, iterations, loop_variable, may_match, new_groups,
-                          read_files, source_files)
-from muster_run import HOST, Refusal, ancestors_of, is_controller_only, module_of, source_of, tasks_in
+from muster_rules import (CONTROLLER_MODULES, SSH_CONNECTIONS, connection_of, find_files, groups_of, loop_variable,
+                          may_match, new_groups, possible_iterations, read_files, source_files)
+from muster_run import CONTROLLER_NAMES, HOST, Refusal, ancestors_of, is_controller_only, module_of, source_of, tasks_in
 from muster_vault import MissingSecret
 
 # No playbook changes these facts. They select the tasks for this host's system.
 STABLE_FACTS = ("ansible_architecture", "ansible_distribution*", "ansible_os_family", "ansible_system",
                 "ansible_pkg_mgr", "ansible_service_mgr")
+
+INCLUDE_MODULES = ("include", "include_role", "include_tasks")
+
+# These modules write no file on the machine where they run.
+READING_MODULES = CONTROLLER_MODULES + ("find", "ping", "setup", "slurp", "stat", "wait_for", "wait_for_connection")
 
 # Scope takes this for a fact that it doesn't have yet.
 UNKNOWN_ITEM = trust("{{ ansible_unknown_item }}")
@@ -38,6 +43,12 @@ def gather_stable_facts():
     return json.loads(done.stdout)["ansible_facts"] if done.returncode == 0 else {}
 
 
+def may_download(task):
+    """Reports whether a task may copy files from its host to the controller."""
+    module = module_of(task)
+    return module == "fetch" or (module == "synchronize" and task.args.get("mode", "push") != "push")
+
+
 class Preflight:
     def __init__(self, loader, rules):
         self.loader = loader
@@ -48,6 +59,7 @@ class Preflight:
         self.future = {}  # see Scope
         self.notified = set()
         self.possible_groups = set()  # patterns for the groups that a group_by may add this host to
+        self.controller_writes = []  # the tasks so far with which other hosts may change the controller's files
         self.refusals = {}  # the first message for each reason in each file
 
     def run(self, path):
@@ -64,12 +76,14 @@ class Preflight:
         try:
             check(*arguments)
         except (Refusal, AnsibleError) as refusal:
-            reason = str(refusal).partition("\n")[0]
-            if reason.endswith("skipTags"):
-                reason += " (its tags: %s)" % (", ".join(map(str, subject.tags)) or "none")
+            self.refuse(subject, str(refusal).partition("\n")[0])
 
-            place = source_of(subject)
-            self.refusals.setdefault((place.rpartition(":")[0], reason), place + ": " + reason)
+    def refuse(self, subject, reason):
+        if reason.endswith("skipTags"):
+            reason += " (its tags: %s)" % (", ".join(map(str, subject.tags)) or "none")
+
+        place = source_of(subject)
+        self.refusals.setdefault((place.rpartition(":")[0], reason), place + ": " + reason)
 
     def scope_of(self, play, task, host):
         variables = self.variable_manager.get_vars(play=play, host=host, task=task)
@@ -130,10 +144,20 @@ class Preflight:
     def visit(self, play, task):
         """Checks a task of a play for this host, and notes what it means for later tasks."""
         module = module_of(task)
+        own_scope = self.scope_of(play, task, self.host)
         try:
-            scopes = self.rules.check_task(play, task, self.scope_of(play, task, self.host))
+            scopes = self.rules.check_task(play, task, own_scope)
         finally:
             self.future.update({name: [] for name in self.rules.assigned if name not in self.future})
+
+        # Nothing tells which files a command writes, so any later task may depend on them.
+        while scopes and self.controller_writes:
+            self.refuse(self.controller_writes.pop(0), "for another host, it may change files on the controller before "
+                        "this host reads them: commit those files, and skip the task with skipTags")
+
+        # The play's other hosts may run what this one skips.
+        if not scopes and self.may_reach_further(play, task) and self.rules.differs_by_host(play, own_scope, task.when):
+            self.check_other_hosts(play, task)
 
         for scope in scopes:
             for name in as_list(task.notify):
@@ -179,23 +203,62 @@ class Preflight:
             if scopes and module not in CONTROLLER_MODULES:
                 raise Refusal("its play is for localhost, but there is no controller: skip the task with skipTags")
 
-        self.rules.assigned.update(task.args if module == "set_fact" else [], as_list(task.register))
+        self.rules.note_assignments(task)
         if module == "group_by":
             self.rules.partial_groups.update(new_groups(task, self.scope_of(play, task, None)))
 
-        for host in hosts if task.delegate_to else []:
-            for scope in iterations(task, self.foreign_scope(play, task, host)):
-                target = scope.pattern(task.delegate_to)
-                if (target == HOST or "*" in target) and not scope.is_false(task.when):
+        if self.may_reach_further(play, task):
+            self.check_other_hosts(play, task)
+
+    def other_hosts(self, play):
+        """Returns the hosts apart from this one that may run a play."""
+        hosts = self.inventory.hosts.values() if self.rules.has_unknown_hosts(play) else self.rules.hosts_of(play)
+        return [host for host in hosts if host.name != HOST]
+
+    def may_reach_further(self, play, task):
+        """Reports whether a task may affect more than its own host. It saves computing every host's scope."""
+        if task.delegate_to or may_download(task) or module_of(task) in INCLUDE_MODULES:
+            return True
+
+        if task.connection not in SSH_CONNECTIONS or "ansible_connection" in {**play.vars, **task.get_vars()}:
+            return True
+
+        return any(self.is_other_controller(host.name) for host in self.other_hosts(play))
+
+    def is_other_controller(self, name):
+        """Is like Rules.is_controller, except where every host manages itself with a local connection."""
+        return name in CONTROLLER_NAMES or (self.rules.is_controller(name) and not self.rules.is_controller(HOST))
+
+    def check_other_hosts(self, play, task):
+        """Checks what a task does to this host and to the controller when other hosts run it."""
+        if module_of(task) in INCLUDE_MODULES:
+            self.include_foreign(play, task)
+            return
+
+        for host in self.other_hosts(play):
+            for scope in possible_iterations(task, self.foreign_scope(play, task, host)):
+                target = scope.pattern(task.delegate_to or host.name)
+                if target == HOST or "*" in target:
                     raise Refusal("delegate_to in a play for %s may run it on this host: skip the task with skipTags"
                                   % host.name)
 
-        if hosts and module.startswith("include"):
+                is_local = connection_of(task, scope) in ("local", "*") and not self.rules.is_controller(HOST)
+                is_on_controller = is_local or self.is_other_controller(target)
+                if may_download(task) or (is_on_controller and module_of(task) not in READING_MODULES):
+                    self.controller_writes.append(task)
+
+    def include_foreign(self, play, task):
+        """Visits the tasks that a dynamic include adds for the first other host that may run it."""
+        for host in self.other_hosts(play):
             try:
-                for scope in iterations(task, self.foreign_scope(play, task, hosts[0])):
+                scopes = possible_iterations(task, self.foreign_scope(play, task, host))
+                for scope in scopes:
                     self.include(play, task, scope, self.visit_foreign)
             except MissingSecret:  # it is for the other hosts
-                pass
+                return
+
+            if scopes:
+                return
 
     def foreign_scope(self, play, task, host):
         """Returns the scope of a task on another host. Without its Vault files, only the groups are known."""
@@ -214,7 +277,7 @@ class Preflight:
         """Visits the tasks that a dynamic include may add."""
         module = module_of(task)
         outer_includes = [parent.get_path() for parent in ancestors_of(task) if not isinstance(parent, Block)]
-        if module not in ("include", "include_tasks", "include_role") or task.get_path() in outer_includes:
+        if module not in INCLUDE_MODULES or task.get_path() in outer_includes:
             return
 
         parent = task.copy(exclude_parent=True)

@@ -139,6 +139,15 @@ def iterations(task, scope):
     return [scope.with_variable(loop_variable(task), item) for item in items]
 
 
+def possible_iterations(task, scope):
+    """Is like iterations, without those that the task's conditions certainly skip."""
+    return [iteration for iteration in iterations(task, scope) if not iteration.is_false(task.when)]
+
+
+def connection_of(task, scope):
+    return scope.pattern(scope.variables.get("ansible_connection") or task.connection).rsplit(".", 1)[-1]
+
+
 def first_found(task, scope, terms):
     """Returns the items of with_first_found."""
     if terms is UNKNOWN:
@@ -181,7 +190,13 @@ class Rules:
         self.partial_groups = set(partial_groups)
         self.assigned = set()  # the variables that tasks set
         self.known_hosts = {}
-        self.own_variables = self.inventory_variables(inventory.get_host(HOST))  # before it has any facts
+        self.inventory_variables(inventory.get_host(HOST))  # remember them before the host has any facts
+
+    def is_controller(self, name):
+        """Reports whether the name of a host stands for the machine that runs Ansible."""
+        host = self.inventory.hosts.get(name)
+        variables = (host and self.inventory_variables(host)) or {}
+        return name in CONTROLLER_NAMES or variables.get("ansible_connection") == "local"
 
     def is_partial(self, group):
         return may_match([group], self.partial_groups)
@@ -204,8 +219,8 @@ class Rules:
             return
 
         if JOB["concurrency"] == 0:
-            raise Refusal("%s limits the hosts that change together, which enforce can't do: use muster apply"
-                          % keyword)
+            raise Refusal("%s limits the hosts that change together, which an enrollment, enforce or another automatic "
+                          "change can't do: run muster apply --batch %d" % (keyword, limit))
 
         if JOB["concurrency"] > limit:
             raise Refusal("%s allows %d at a time, but this rollout changes %d hosts together: pass --batch %d"
@@ -224,34 +239,44 @@ class Rules:
         if module == "debug" and not task.register:
             return []
 
+        self.check_loop(play, task, scope)
+        scopes = possible_iterations(task, scope)
+        for iteration in scopes:
+            self.check_keywords(play, task, iteration)
+            if is_own and (module not in CONTROLLER_MODULES or task.delegate_facts):
+                self.check_target(play, task, iteration)
+
+            self.check_inputs(play, task, iteration)
+            if module == "group_by" and len(self.inventory.hosts) > 1:
+                self.partial_groups.update(new_groups(task, iteration))
+
+        self.note_assignments(task)
+        return scopes
+
+    def note_assignments(self, task):
+        self.assigned.update(task.args if module_of(task) == "set_fact" else [], as_list(task.register))
+
+    def check_loop(self, play, task, scope):
+        """Checks where the items of a task's loop come from."""
         if task.loop_with:
             terms = scope.evaluate(task.loop)
             terms = [scope.pattern(term) for term in leaves_of(task.loop if terms is UNKNOWN else terms)]
             self.check_lookup(play, scope, task.loop_with, terms, set())
 
         self.check_code(play, scope, task.loop)
+
+    def check_inputs(self, play, task, scope):
+        """Checks the code and the files that one iteration of a task reads."""
         conditions = [task.when, task.until, task.changed_when, task.failed_when, task.args.get("that")]
         code = [task.args, task.action, task.environment, task.module_defaults, task.remote_user, task.become_user,
                 scope.variables.get("ansible_user"), scope.variables.get("ansible_become_user"),
                 [condition_as_code(condition) for condition in leaves_of(conditions) if isinstance(condition, str)]]
+        self.check_code(play, scope, code)
 
-        scopes = [iteration for iteration in iterations(task, scope) if not iteration.is_false(task.when)]
-        for iteration in scopes:
-            self.check_keywords(play, task, iteration)
-            if is_own and (module not in CONTROLLER_MODULES or task.delegate_facts):
-                self.check_target(play, task, iteration)
-
-            self.check_code(play, iteration, code)
-            if iteration.evaluate(task.args.get("decrypt", True)) not in (False, "no"):
-                contents = read_files(source_files(task, iteration))
-                if module == "template":
-                    self.check_templates(play, iteration, contents, set())
-
-            if module == "group_by" and len(self.inventory.hosts) > 1:
-                self.partial_groups.update(new_groups(task, iteration))
-
-        self.assigned.update(task.args if module == "set_fact" else [], as_list(task.register))
-        return scopes
+        if scope.evaluate(task.args.get("decrypt", True)) not in (False, "no"):
+            contents = read_files(source_files(task, scope))
+            if module_of(task) == "template":
+                self.check_templates(play, scope, contents, set())
 
     def runs_once(self, play, task, scope):
         """Reports whether a task would run on only the first of several hosts."""
@@ -291,7 +316,7 @@ class Rules:
 
     def check_target(self, play, task, scope):
         """Refuses a task that a controller would run on another machine, or not over SSH."""
-        is_controller = HOST in CONTROLLER_NAMES or (self.own_variables or {}).get("ansible_connection") == "local"
+        is_controller = self.is_controller(HOST)
         own_names = (HOST, "", "None") + (CONTROLLER_NAMES if is_controller else ())
         target = scope.pattern(task.delegate_to or HOST)
         if target not in own_names and not is_omitted(target):
@@ -302,7 +327,7 @@ class Rules:
         if is_shared_target and target == HOST and not self.is_alone(play):
             raise Refusal("delegate_to also runs it here for the play's other hosts: skip the task with skipTags")
 
-        connection = scope.pattern(scope.variables.get("ansible_connection") or task.connection).rsplit(".", 1)[-1]
+        connection = connection_of(task, scope)
         if connection not in SSH_CONNECTIONS and not (connection == "local" and is_controller):
             raise Refusal("connection: %s runs it on another machine than SSH would: skip the task with skipTags, or "
                           "set ansible_connection: local in vars if this host is meant" % connection)

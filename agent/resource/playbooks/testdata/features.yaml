@@ -13,8 +13,8 @@ refused:
   - what: A role or another file that Git ignores
     note: List it in the tree's [`include`](applications.md#directory-trees).
     cases: [ignored-role, ignored-variables]
-  - what: "`serial` or `throttle` below the rollout's batch size, or in a correction by `enforce`"
-    note: Pass `--batch`.
+  - what: "`serial` or `throttle` below the rollout's batch size, or without a rollout, as in an enrollment or with `enforce`"
+    note: Run `muster apply` with `--batch`.
     cases: [serial, throttle]
   - what: "`any_errors_fatal`, or `max_fail_percentage` without `serial`, in a batch of several hosts"
     note: Pass `--batch 1`.
@@ -31,6 +31,9 @@ refused:
   - what: A play that changes `localhost`
     note: Use `skipTags`. If the play is meant for the host itself, set `host` to `localhost`.
     cases: [localhost-play]
+  - what: A task for other hosts that may change the controller's files before a task of this host
+    note: Commit those files, and use `skipTags`.
+    cases: [controller-file]
   - what: "`add_host`, `fetch`, `reboot` and `synchronize`"
     note: Use `skipTags`.
     cases: [add-host, fetch, reboot]
