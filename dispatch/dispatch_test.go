@@ -30,7 +30,7 @@ func TestOrdersAndReplies(t *testing.T) {
 		t.Fatalf("the state has no such order for the first change: %+v", row)
 	}
 
-	if o.Agent != a.id || o.Steps() != 2 || o.Sequence != 1 || o.Term != 1 || o.Concurrency != 1 {
+	if o.Agent != a.id || o.Steps() != 2 || o.Sequence != 1 || o.Term != 1 || o.Concurrency != 0 {
 		t.Fatalf("order %+v", o)
 	}
 

@@ -98,13 +98,32 @@ func TestOrdersSayHowManyHostsWorkAtATime(t *testing.T) {
 
 func TestChangeOfOneHostRunsAlone(t *testing.T) {
 	s := newShop(t)
-	s.expectConcurrency(1, s.machines...) // from their enrollment
-
 	s.do(set(s.p1.path(), "v", "v2"))
 	s.expectConcurrency(1, s.p1)
 
 	s.do(action("name:p1", "reapply", nil).with("batch=5"))
 	s.expectConcurrency(1, s.p1)
+}
+
+func TestEnrollmentHasNoKnownConcurrencyUntilAnApplyRetriesIt(t *testing.T) {
+	s := newShop(t)
+	var added []*machine
+	for _, name := range []string{"p4", "p5"} {
+		m := s.enroll("Prod", name, model.Labels{"tier": "web"})
+		m.unwritable = fileOf("web") // as a playbook with serial refuses to run
+		added = append(added, m)
+	}
+
+	s.settle()
+	s.expectConcurrency(0, added...)
+
+	for _, m := range added {
+		m.unwritable = ""
+	}
+
+	s.doOneAtATime(apply().with("batch=1"))
+	s.expectFile("web", "T1 v1 w1", added...)
+	s.expectConcurrency(1, added...)
 }
 
 func TestBatchesOfEnvironmentsAddUp(t *testing.T) {

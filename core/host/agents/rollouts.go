@@ -190,12 +190,13 @@ func StartInOtherRollouts(tx *state.Tx, c *model.Change) error {
 }
 
 // concurrencyOf returns how many hosts may be working on the rollout of a change at the same time. A change with
-// several rollouts carries the values of all of them, so the largest number applies.
+// several rollouts carries the values of all of them, so the largest number applies. It returns 0 for a change without
+// a rollout, such as an enrollment, because any number of hosts may be doing the same.
 func concurrencyOf(r state.Reader, c *model.Change) int {
-	hosts := 1
+	hosts := 0
 	for _, key := range c.Rollouts() {
 		if ro, ok := state.Get[model.RolloutRow](r, key); ok {
-			hosts = max(hosts, ro.Concurrency)
+			hosts = max(hosts, ro.Concurrency, 1)
 		}
 	}
 
