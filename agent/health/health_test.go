@@ -232,6 +232,31 @@ func TestProbesReportTheThirdFailureInARowOnce(t *testing.T) {
 	}
 }
 
+func TestServiceWithASlowCheckIsABystander(t *testing.T) {
+	for duration, want := range map[time.Duration]int{checkTimeout - time.Second: 1, time.Hour: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			check := func(ctx context.Context) error {
+				select {
+				case <-time.After(duration):
+					return nil
+				case <-ctx.Done():
+					return ctx.Err()
+				}
+			}
+
+			m := play(t, "", phase{0, running})
+			declared := Services{web: {MustRun: true, Timeout: time.Minute, Check: check}}
+			if err := m.Begin(t.Context(), declared); err != nil {
+				t.Fatal(err)
+			}
+
+			if got := len(m.Bystanders(declared, nil)); got != want {
+				t.Errorf("with a check of %s, there are %d bystanders, want %d", duration, got, want)
+			}
+		})
+	}
+}
+
 func TestCrashesBeforeAPassedWaitAreNoDrift(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := play(t, "", crashes(2, 2)...)

@@ -18,8 +18,6 @@ const (
 	// maxFailures is how many probes in a row must fail. One crash fails at most two, because of crashPeriod.
 	maxFailures = 3
 	crashPeriod = 2 * Interval
-	// quickCheckTimeout keeps a check that hangs from delaying every change.
-	quickCheckTimeout = 5 * time.Second
 )
 
 // Monitor judges the services of a machine, after each change and between changes. It is safe for concurrent use, but
@@ -106,15 +104,21 @@ func (m *Monitor) Begin(ctx context.Context, declared Services) error {
 		return err
 	}
 
+	// The checks run together, so that several slow ones delay the change only once.
+	var checks sync.WaitGroup
+	for i, u := range units {
+		if service := declared[u.Name]; service.MustRun && service.Check != nil && u.works() {
+			checks.Go(func() {
+				_, failed := m.check(ctx, service, u)
+				units[i].IsHealthy = failed == nil
+			})
+		}
+	}
+
+	checks.Wait()
+
 	before := map[string]Unit{}
 	for _, u := range units {
-		if service := declared[u.Name]; service.MustRun && service.Check != nil && u.works() {
-			quick, cancel := context.WithTimeout(ctx, quickCheckTimeout)
-			_, failed := m.check(quick, service, u)
-			cancel()
-			u.IsHealthy = failed == nil
-		}
-
 		before[u.Name] = u
 	}
 
