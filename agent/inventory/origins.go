@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource/apt"
@@ -28,20 +27,15 @@ func foreignOrigin(release osrelease.Release, origin, codename string) string {
 	return ""
 }
 
-// hasForeignRepository reports whether apt has the index of a repository that is not the distribution's.
-func (l Linux) hasForeignRepository(release osrelease.Release) bool {
-	files, _ := filepath.Glob(l.Root + "/var/lib/apt/lists/*Release") // the pattern is valid
-	return slices.ContainsFunc(files, func(name string) bool {
-		text := readText(name)
-		return foreignOrigin(release, valueOf(text, "Origin", ":"), valueOf(text, "Codename", ":")) != ""
-	})
-}
+// noRepository is the origin of a package that an earlier release has left behind, or that was installed from a file.
+const noRepository = "in no repository"
 
-// addAptOrigins sets the origin of the packages whose installed version only foreign repositories offer. A version that
-// no repository offers is usually just outdated, so it counts as the distribution's.
+// addAptOrigins sets the origin of the packages whose installed version only foreign repositories offer, and of those
+// that no repository has at all. If only the version is missing, it is usually just outdated, so it counts as the
+// distribution's.
 func (l Linux) addAptOrigins(ctx context.Context, release osrelease.Release, packages []patch.Package) error {
-	// Asking apt takes a second, and most machines can be spared that.
-	if len(packages) == 0 || !l.hasForeignRepository(release) {
+	indexes, _ := filepath.Glob(l.Root + "/var/lib/apt/lists/*Release") // the pattern is valid
+	if len(packages) == 0 || len(indexes) == 0 {
 		return nil
 	}
 
@@ -103,6 +97,8 @@ func parseRepositories(release osrelease.Release, text string) map[string]string
 // parseOrigins returns the origins of the installed versions in the output of apt-cache policy, by package name.
 func parseOrigins(repositories map[string]string, text string) map[string]string {
 	origins := map[string]string{}
+	isOffered := map[string]bool{}
+	var names []string
 	name := ""
 	isInstalled := false
 	for line := range strings.Lines(text) {
@@ -110,12 +106,24 @@ func parseOrigins(repositories map[string]string, text string) map[string]string
 		switch _, hasOrigin := origins[name]; {
 		case !strings.HasPrefix(line, " "):
 			name, _, _ = strings.Cut(line, ":")
+			names = append(names, name)
 			isInstalled = false
 		case !strings.HasPrefix(line, "      "): // a version, which is followed by its indexes
 			isInstalled = strings.HasPrefix(line, " *** ")
-		case !isInstalled || strings.HasSuffix(index, "/dpkg/status"):
-		case !hasOrigin || repositories[index] == "":
-			origins[name] = repositories[index]
+		case strings.HasSuffix(index, "/dpkg/status"):
+		default:
+			isOffered[name] = true
+			if isInstalled && (!hasOrigin || repositories[index] == "") {
+				origins[name] = repositories[index]
+			}
+		}
+	}
+
+	// Without the distribution's main index, every package would look like a leftover. So would an outdated kernel, whose
+	// packages have the version in their names.
+	for _, name := range names {
+		if isOffered["base-files"] && !isOffered[name] && !strings.HasPrefix(name, "linux-") {
+			origins[name] = noRepository
 		}
 	}
 

@@ -120,6 +120,23 @@ func TestOnlyAVersionFromForeignRepositoriesAloneHasAnOrigin(t *testing.T) {
 	}
 }
 
+func TestPackageThatNoRepositoryHasIsALeftover(t *testing.T) {
+	t.Parallel()
+	const (
+		installed = ":\n  Installed: 1\n  Version table:\n *** 1 100\n        100 /var/lib/dpkg/status\n"
+		offered   = "     2 500\n        500 http://own bookworm/main amd64 Packages\n"
+		policy    = "old" + installed + "linux-image-6.1.0-9-amd64" + installed + "base-files" + installed
+	)
+
+	if got := parseOrigins(nil, policy+offered); len(got) != 1 || got["old"] != noRepository {
+		t.Errorf("the origins are %q", got)
+	}
+
+	if got := parseOrigins(nil, policy); len(got) > 0 {
+		t.Errorf("without the distribution's index, the origins are %q", got)
+	}
+}
+
 // observedUpdates reports no updates or stale services, like the agent of an observed host.
 type observedUpdates struct{ isRestarted atomic.Bool }
 

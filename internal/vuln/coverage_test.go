@@ -109,3 +109,15 @@ func TestOnlyARealTimeWithdrawsARecord(t *testing.T) {
 		}
 	}
 }
+
+func TestEndOfLifeFollowsTheSchedules(t *testing.T) {
+	t.Parallel()
+	for release, want := range map[vuln.Release]string{
+		"debian:10": "2024-06", "debian:13": "2030-06", "ubuntu:22.04": "2032-04", "ubuntu:24.10": "2025-07",
+		"ubuntu:25.04": "2026-01", "alpine:3.19": "2025-11", "rocky:8": "2029-05", "almalinux:10": "2035-05",
+	} {
+		if got := release.EndOfLife().Format("2006-01"); got != want {
+			t.Errorf("%s ends in %s, want %s", release, got, want)
+		}
+	}
+}

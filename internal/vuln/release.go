@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	apk "github.com/knqyf263/go-apk-version"
 
@@ -94,6 +95,28 @@ func ParseRelease(text string) (Release, error) {
 func (r Release) distribution() distribution {
 	id, _, _ := strings.Cut(string(r), ":")
 	return distributionOf(id)
+}
+
+// EndOfLife returns the start of the month in which a release gets its last advisories. OSV has no such dates, and keeps
+// the old records, so they follow from each distribution's schedule. Debian LTS and Ubuntu Pro count.
+func (r Release) EndOfLife() time.Time {
+	id, number, _ := strings.Cut(string(r), ":")
+	var major, minor int
+	_, _ = fmt.Sscanf(number, "%d.%d", &major, &minor) // some have no minor number
+	date := func(year, month int) time.Time { return time.Date(year, time.Month(month), 1, 0, 0, 0, 0, time.UTC) }
+
+	switch {
+	case id == "debian":
+		return date(2028+2*(major-12), 6)
+	case id == "ubuntu" && major%2 == 0 && minor == 4:
+		return date(2000+major+10, minor)
+	case id == "ubuntu":
+		return date(2000+major, minor+9)
+	case id == "alpine":
+		return date(2027, 5+6*(minor-22))
+	default: // AlmaLinux and Rocky Linux
+		return date(2032+3*(major-9), 5)
+	}
 }
 
 // ByDump groups releases by the dump that has their advisories.

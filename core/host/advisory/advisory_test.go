@@ -87,6 +87,20 @@ func (s site) expectSelected(query, want string, wantUnsafe bool) {
 	}
 }
 
+func TestReleaseAtItsEndOfLifeClearsNoHost(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 2)
+	s.Do(put(vulntest.Snapshots(t, s.DB.Now(), vulntest.Record(cve, "", "Debian:9/tls/2"))[0], false))
+	for host, version := range map[string]string{"h00": "1", "h01": "2"} {
+		s.report(host, model.DocumentFacts, `{"os": "debian", "osVersion": "9"}`)
+		s.install(host, version, "")
+	}
+
+	s.expectSelected("cve:"+cve, "h00", false)
+	s.expectSelected("vulns:unknown", "h00 h01", false)
+	s.expectSelected("-cve:"+cve, "h01", true)
+}
+
 func TestHostThatCannotBeJudgedIsUnknown(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 7)

@@ -155,9 +155,12 @@ func (j *Judge) readSystem(id, version string) system {
 
 	table, err := tableOf(j.r, row)
 	s := system{table: table, downloaded: row.Downloaded}
-	if err != nil {
+	switch {
+	case err != nil:
 		s.unknown = err.Error()
-	} else if j.r.Now().Sub(row.Downloaded) > MaxAge {
+	case j.r.Now().After(release.EndOfLife()):
+		s.unknown = fmt.Sprintf("%s has reached its end of life, and gets no new advisories", release)
+	case j.r.Now().Sub(row.Downloaded) > MaxAge:
 		s.unknown = fmt.Sprintf("the advisories for %s are older than 7 days", release)
 	}
 
