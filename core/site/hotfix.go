@@ -1,6 +1,7 @@
 package site
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -190,6 +191,13 @@ func (d *Difference) describe(u unit) string {
 }
 
 func errOtherVersion(d Difference, u unit, environment string) error {
+	for name, tree := range items(cmp.Or(d.local, d.server).Doc, "trees") {
+		if !isEmpty(tree.Get(keyInclude)) {
+			return model.Errorf(model.Conflict, "tree %s of %s includes files that Git ignores, so a hotfix cannot "+
+				"tell what you have edited; nothing was done: apply the site normally, and promote it", name, d.Title())
+		}
+	}
+
 	return model.Errorf(model.Conflict, "%s has another version of %s than the commit that this hotfix starts from; "+
 		"nothing was done: start from the commit that %[1]s runs, or from the commit of its unfinished promotion, "+
 		"which muster promote lists. If that version went to %[1]s directly, change it directly again, "+

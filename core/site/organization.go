@@ -41,11 +41,28 @@ func (org Organization) Export(withSecrets bool) (export model.SiteExport, err e
 		export.Contents = append(export.Contents, append([]byte{}, l.contents[digest]...))
 	}
 
+	// An export that lacks some of a site's settings must not pass for that site, because applying it would delete them.
+	hidden := l.hiddenSettings()
 	for _, record := range state.List[model.SiteRow](org.State, model.ObjectsOf(org.Row.ID)) {
-		export.Applies = append(export.Applies, record.LastApply.ID)
+		if !slices.ContainsFunc(record.Objects, func(id string) bool { return hidden[id] }) {
+			export.Applies = append(export.Applies, record.LastApply.ID)
+		}
 	}
 
 	return export, nil
+}
+
+// hiddenSettings returns the IDs of the settings that the loaded documents omit because the caller may not read them.
+func (l *loader) hiddenSettings() set {
+	hidden := set{}
+	for _, o := range l.tree.Objects {
+		shown := items(o.Doc, "settings")
+		for _, row := range lookup.SettingRows(l.State, idIn(o.Doc)) {
+			hidden[row.ID] = shown[row.Name] == nil
+		}
+	}
+
+	return hidden
 }
 
 // interest is the part of an organization that the comparison with a site needs.
@@ -138,8 +155,11 @@ func (l *loader) read(op Operation) (*ordered.Object, error) {
 		doc.RemoveValueForKey(key)
 	}
 
-	for _, setting := range items(doc, "settings") {
-		setting.RemoveValueForKey("site")
+	// An export needs to know which settings a site owns. See siteSetting.
+	if l.interest != nil {
+		for _, setting := range items(doc, "settings") {
+			setting.RemoveValueForKey("site")
+		}
 	}
 
 	return doc, nil

@@ -167,7 +167,7 @@ func (t *Tree) parameterSchemas() map[string][]string {
 }
 
 // siteDocument converts the object's API document to the form used in a site. It omits the name, computed and empty
-// fields, and masked secrets. Settings become a map, in which each setting has its shortest form: a plain value,
+// fields, and the values of secrets. Settings become a map, in which each setting has its shortest form: a plain value,
 // !hosts, !sealed, or else !setting. declared is the result of parameterSchemas.
 func (o *Object) siteDocument(declared map[string][]string) *ordered.Object {
 	source := o.Doc.Clone()
@@ -212,8 +212,8 @@ func (o *Object) siteDocument(declared map[string][]string) *ordered.Object {
 	return doc
 }
 
-// siteSetting returns the shortest form of a setting in a site, or false if its value is unknown. declared has the
-// schemas of the parameters with its key.
+// siteSetting returns the shortest form of a setting in a site, or false if its value is unknown and no site owns it.
+// declared has the schemas of the parameters with its key.
 func siteSetting(doc *ordered.Object, declared []string) (any, bool) {
 	setting := trimToShape(withoutServerValues(doc), settingShape()).(*ordered.Object)
 
@@ -239,8 +239,9 @@ func siteSetting(doc *ordered.Object, declared []string) (any, bool) {
 		setting.RemoveValueForKey("schema")
 	}
 
+	// A site deletes the settings that it owns and no longer declares. A mask keeps the stored value.
 	if archive.MaskedFields("", setting) != nil {
-		return nil, false
+		return yamldoc.Tagged{Tag: tagSetting, Value: setting}, doc.Has("site")
 	}
 
 	if setting.Has("value") {

@@ -207,6 +207,31 @@ func TestRenamingSecretParameterKeepsItsSettingSecret(t *testing.T) {
 	}
 }
 
+func TestExportDoesNotDeleteTheSecretsOfItsSite(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).writeSite("muster.yaml", `site: acme
+organization: acme
+settings: {token: !file ../token, random: !generate 20}
+environments: {Dev: {settings: {keys: !jsonfile ../keys}}}
+`)
+	e.file("token", "hunter2")
+	e.file("keys", `{"a": ["hunter2"]}`)
+	e.ok("apply --detach " + e.folder)
+
+	copied := exported{e.shell, filepath.Join(e.dir, "exported")}
+	e.expect("export "+copied.folder, exitDone, "secret omitted: environments/Dev settings/keys")
+	copied.unchanged()
+	copied.refuses(" --org copy", exitConflict, "settings/token")
+
+	// This user doesn't even see that the secrets exist.
+	partial := filepath.Join(e.dir, "partial")
+	e.newUser("eve", "readonly").ok("export " + partial)
+	e.expect("apply --detach "+partial, exitConflict, "whose changes this one may lack")
+
+	e.ok("apply --detach " + copied.folder)
+	e.ok("plan --detailed-exitcode " + e.folder)
+}
+
 func TestSealedKeyKeepsItsLastNewline(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 1)

@@ -44,6 +44,7 @@ environments:
 // vaultProject is a site with an Ansible project that uses Vault.
 type vaultProject struct {
 	exported
+	password   string
 	plaintexts map[string]string // by their keys in the playbook's attribute
 }
 
@@ -57,7 +58,7 @@ func newVaultProject(t *testing.T) vaultProject {
 		vaultTree+"open", "hunter2",
 		vaultTree+"all/vars.yml", "a: b",
 		vaultTree+"dev/vars.yml", "a: b")
-	p := vaultProject{e, map[string]string{}}
+	p := vaultProject{e, "hunter2", map[string]string{}}
 	p.encryptFiles(map[string]string{"all/vault.yml": "a: planted-all\n", "dev/vault.yml": "a: planted-dev\n"})
 	return p
 }
@@ -67,7 +68,7 @@ func (p vaultProject) encrypt(plaintexts map[string]string) map[string]string {
 	p.t.Helper()
 	dir := p.t.TempDir()
 	names := slices.Sorted(maps.Keys(plaintexts))
-	cmd := exec.Command("ansible-vault", "encrypt", "--vault-password-file", p.file("password", "hunter2"))
+	cmd := exec.Command("ansible-vault", "encrypt", "--vault-password-file", p.file("password", p.password))
 	for i, name := range names {
 		cmd.Args = append(cmd.Args, filepath.Join(dir, fmt.Sprint(i)))
 		if err := os.WriteFile(cmd.Args[len(cmd.Args)-1], []byte(plaintexts[name]), 0o600); err != nil {
@@ -243,6 +244,9 @@ func TestVaultOfRealisticSizeReachesHostsAndStaysHidden(t *testing.T) {
 	}
 
 	p.unchanged()
+	copied := exported{p.shell, filepath.Join(p.dir, "copied")}
+	p.expectHidden("export " + copied.folder)
+	copied.unchanged()
 
 	p.ok("user create bob --new-password-file " + p.file("bob", "bob-password"))
 	p.ok("group add readonly bob")
@@ -280,15 +284,7 @@ func TestVaultFileAndItsSettingArePromotedTogether(t *testing.T) {
 	// The commit from which a hotfix starts has neither the password nor the file of !file.
 	p.edit("muster.yaml", "hello", "!file ../greeting")
 	p.file("greeting", "hello")
-	p.git("init")
-	p.commit("Start")
-	p.remove(vaultTree + "all")
-	p.remove(vaultTree + "dev")
-	for _, name := range []string{"site.yml", "ansible.cfg", ".gitignore"} {
-		p.remove(vaultTree + name)
-	}
-
-	p.git("restore", ".") // with the modes that a checkout has
+	p.commitAll()
 	p.ok("apply --detach " + p.folder)
 	p.ok("promote Dev --detach")
 	hosts.Settle()
@@ -296,6 +292,60 @@ func TestVaultFileAndItsSettingArePromotedTogether(t *testing.T) {
 	p.commit("Rotate")
 	p.expectHidden("apply --hotfix Dev --detach " + p.folder)
 	p.expectDelivered(hosts, "a: planted-hotfix\n")
+}
+
+// commitAll puts the site into Git, and gives the tree's files the modes that a checkout has.
+func (p vaultProject) commitAll() {
+	p.git("init")
+	p.commit("Start")
+	for _, name := range []string{"all", "dev", "site.yml", "ansible.cfg", ".gitignore"} {
+		p.remove(vaultTree + name)
+	}
+
+	p.git("restore", ".")
+}
+
+func TestHotfixAfterARekeyNeedsBothPasswords(t *testing.T) {
+	t.Parallel()
+	p := newVaultProject(t)
+	p.commitAll()
+	hosts := p.start()
+	hosts.Settle()
+
+	old := p.file("old", p.password)
+	p.password = "hunter3"
+	p.file("site/"+vaultTree+"open", p.password)
+	p.encryptFiles(map[string]string{"all/vault.yml": "a: planted-all\n", "dev/vault.yml": "a: planted-new\n"})
+	p.commit("Rekey")
+	p.expect("apply --hotfix Dev --detach "+p.folder, exitUsage, "list several in ANSIBLE_VAULT_IDENTITY_LIST")
+	p.expectDelivered(hosts, "a: planted-dev\n")
+
+	p.edit(vaultTree+"ansible.cfg", "log_path", "vault_identity_list = "+old+"\nlog_path")
+	p.commit("Keep the old password")
+	p.expectHidden("apply --hotfix Dev --detach " + p.folder)
+	p.expectDelivered(hosts, "a: planted-new\n")
+}
+
+func TestHotfixOfAnApplicationWithIncludedFilesIsRefused(t *testing.T) {
+	t.Parallel()
+	p := newVaultProject(t)
+	p.file("site/"+vaultTree+".gitignore", "open\nroles")
+	p.writeSite(vaultTree+"roles/galaxy/tasks/main.yml", "[]")
+	p.edit("applications/legacy/application.yaml", "name: t,", "name: t, include: [roles],")
+	p.commitAll()
+	hosts := p.start()
+	hosts.Settle()
+
+	p.edit("muster.yaml", "hello", "fixed")
+	p.commit("Fix a setting")
+	p.expectHidden("apply --hotfix Dev --detach " + p.folder)
+	hosts.Settle()
+
+	// No commit says which version of the role the edit starts from.
+	p.encryptFiles(map[string]string{"dev/vault.yml": "a: planted-hotfix\n"})
+	p.commit("Fix the application")
+	p.expect("apply --hotfix Dev --detach "+p.folder, exitConflict, "includes files that Git ignores")
+	p.expectDelivered(hosts, "a: planted-dev\n")
 }
 
 func TestVaultThatEnvironmentsShareIsStoredOnce(t *testing.T) {
