@@ -11,8 +11,8 @@ import (
 )
 
 // asActor returns the caller as it is stored in a job.
-func (c caller) asActor() model.JobActor {
-	m := model.JobActor{Name: c.name}
+func (c caller) asActor() model.Actor {
+	m := model.Actor{Name: c.name}
 	switch {
 	case c.user != nil:
 		m.UserID = c.user.ID
@@ -25,7 +25,7 @@ func (c caller) asActor() model.JobActor {
 
 // callerOfActor returns the caller for a stored actor, as if it had just logged in. It returns false if the user or key
 // was deleted, is blocked or has expired.
-func callerOfActor(r state.Reader, m model.JobActor) (caller, bool) {
+func callerOfActor(r state.Reader, m model.Actor) (caller, bool) {
 	if user, ok := state.Get[model.UserRow](r, m.UserID); ok && !user.Disabled {
 		return caller{name: user.Username, user: user, hasCodes: true}, true
 	}
@@ -39,7 +39,7 @@ func callerOfActor(r state.Reader, m model.JobActor) (caller, bool) {
 
 // scopeOfActor returns a stored actor's current scope in an organization. It returns false if the actor no longer
 // exists or has no access there.
-func scopeOfActor(r state.Reader, m model.JobActor, orgID string) (at scope, ok bool) {
+func scopeOfActor(r state.Reader, m model.Actor, orgID string) (at scope, ok bool) {
 	c, exists := callerOfActor(r, m)
 	org, ok := state.Get[model.OrganizationRow](r, orgID)
 	if !ok || !exists {
@@ -50,15 +50,15 @@ func scopeOfActor(r state.Reader, m model.JobActor, orgID string) (at scope, ok 
 	return at, at.grants.At("", "").Has(model.PermVisit)
 }
 
-// JobWorld returns the services with which jobs run under the permissions that their actors have in the API.
-func JobWorld(actions rollout.World, hosts *fleet.Index) jobs.World {
+// ScheduleWorld returns the services with which jobs run under the permissions that their actors have in the API.
+func ScheduleWorld(actions rollout.World, hosts *fleet.Index) jobs.World {
 	actions.Select = selectFor(hosts)
 	return jobs.World{Actions: actions, Compare: compareActors}
 }
 
 // compareActors implements jobs.World.Compare. It compares the permissions of editor, who is changing a job, with the
 // permissions of actor, in whose name the job runs.
-func compareActors(r state.Reader, orgID string, editor, actor model.JobActor) jobs.Comparison {
+func compareActors(r state.Reader, orgID string, editor, actor model.Actor) jobs.Comparison {
 	own := access.GrantsOf(r, editor, orgID)
 	other := access.GrantsOf(r, actor, orgID)
 	return jobs.Comparison{
@@ -68,11 +68,11 @@ func compareActors(r state.Reader, orgID string, editor, actor model.JobActor) j
 	}
 }
 
-// jobWorld is JobWorld for a request. A site declares the whole job, so whoever applies it may take it over from an
+// jobWorld is ScheduleWorld for a request. A site declares the whole job, so whoever applies it may take it over from an
 // owner who has left, such as the previous CI key. They could also delete the job and create it again.
 func jobWorld(c *call) jobs.World {
-	world := JobWorld(c.rolloutServices(), c.srv.cfg.Fleet)
-	world.Compare = func(r state.Reader, orgID string, editor, actor model.JobActor) jobs.Comparison {
+	world := ScheduleWorld(c.rolloutServices(), c.srv.cfg.Fleet)
+	world.Compare = func(r state.Reader, orgID string, editor, actor model.Actor) jobs.Comparison {
 		comparison := compareActors(r, orgID, editor, actor)
 		comparison.MayTakeOver = comparison.MayTakeOver || c.partOfSite
 		return comparison
@@ -83,8 +83,8 @@ func jobWorld(c *call) jobs.World {
 
 // selectFor returns an implementation of rollout.World.Select, which evaluates a selector with the current permissions
 // of a stored actor. It refuses a selector that would need a confirmation, because nobody is there to confirm it.
-func selectFor(index *fleet.Index) func(state.Reader, string, model.JobActor, string) ([]*model.HostRow, error) {
-	return func(r state.Reader, orgID string, actor model.JobActor, query string) (hosts []*model.HostRow, err error) {
+func selectFor(index *fleet.Index) func(state.Reader, string, model.Actor, string) ([]*model.HostRow, error) {
+	return func(r state.Reader, orgID string, actor model.Actor, query string) (hosts []*model.HostRow, err error) {
 		at, ok := scopeOfActor(r, actor, orgID)
 		if !ok {
 			return nil, model.Errorf(model.Forbidden, "%s has no permissions in the organization anymore", actor.Name)

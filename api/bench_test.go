@@ -99,7 +99,7 @@ func BenchmarkBulk(b *testing.B) {
 		}
 
 		k, err := account.CreateApplicationKey(tx, o.ID,
-			model.ApplicationKey{Name: "k", Method: model.KeyToken, Group: "users"}, model.JobActor{UserID: owner.ID})
+			model.ApplicationKey{Name: "k", Method: model.KeyToken, Group: "users"}, model.Actor{UserID: owner.ID})
 		token = k.Token
 		return err
 	})

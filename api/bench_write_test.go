@@ -45,7 +45,7 @@ func benchmarkWrite(b *testing.B, otherSettings int) {
 		}
 
 		key, err = account.CreateApplicationKey(tx, o.ID,
-			model.ApplicationKey{Name: "bench", Method: model.KeyToken, Group: "users"}, model.JobActor{UserID: u.ID})
+			model.ApplicationKey{Name: "bench", Method: model.KeyToken, Group: "users"}, model.Actor{UserID: u.ID})
 		if err != nil {
 			return err
 		}

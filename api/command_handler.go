@@ -81,9 +81,9 @@ func auditedCommand(r state.Reader, at scope, ro *model.RolloutRow, hosts []*mod
 func showRolloutOutput(c *call, r state.Reader, at scope) (any, error) {
 	v := c.rolloutViewer(r, at)
 	ro, err := v.Get(c.params["rollout"])
-	if run, ok := v.PipelineRun(c.params["rollout"]); ok && model.CodeOf(err) == model.NotFound {
+	if run, ok := v.StagedRun(c.params["rollout"]); ok && model.CodeOf(err) == model.NotFound {
 		// The current stage has no output for this caller: it calls a webhook, or its hosts are hidden.
-		return model.RolloutOutput{State: v.PipelineRollout(run).State, Groups: []model.OutputGroup{}}, nil
+		return model.RolloutOutput{State: v.StagedRollout(run).State, Groups: []model.OutputGroup{}}, nil
 	}
 
 	if err != nil {

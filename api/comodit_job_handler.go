@@ -114,7 +114,7 @@ func (j *jobRun) await(c *call) (any, error) {
 		selectionRollout = c.rollout
 	}
 
-	hasWork := selectionRollout != nil || j.job.PipelineRun != "" || j.hostID != ""
+	hasWork := selectionRollout != nil || j.job.StagedRun != "" || j.hostID != ""
 	if !c.flag("wait", false) || !hasWork {
 		return spec.JobResult{Done: true}, nil
 	}
@@ -151,8 +151,8 @@ func (j *jobRun) result(view *state.View, selectionRollout *model.RolloutRow) (r
 		return spec.JobResult{Done: true, Rollout: ro.ID, Result: current}, current != model.RolloutRunning
 	}
 
-	if j.job.PipelineRun != "" {
-		current, _ := rollout.PipelineStateOf(view, j.job.OrgID, j.job.PipelineRun)
+	if j.job.StagedRun != "" {
+		current, _ := rollout.StagedStateOf(view, j.job.OrgID, j.job.StagedRun)
 		return spec.JobResult{Done: true, Result: current}, current != model.RolloutRunning
 	}
 

@@ -159,7 +159,7 @@ func runOrchestration(c *call, tx *state.Tx, at scope) (any, error) {
 		return nil, err
 	}
 
-	if err := startOrchestration(c, tx, at, rollout.RunRequest{Orchestration: row}); err != nil {
+	if err := startSteps(c, tx, at, rollout.RunRequest{Orchestration: row}); err != nil {
 		return nil, err
 	}
 

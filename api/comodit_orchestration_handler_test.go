@@ -267,7 +267,7 @@ func TestPipelineIsEditedByItsPartsAndControlled(t *testing.T) {
 	})
 
 	w.Failing = []string{"h01"}
-	_, err := rollout.PipelineRunner{Store: w.db}.Step(t.Context(), state.NewWatchSet())
+	_, err := rollout.StageRunner{Store: w.db}.Step(t.Context(), state.NewWatchSet())
 	w.Must(err)
 	w.Settle()
 	w.play([]exchange{
@@ -303,7 +303,7 @@ func TestJobsRunOrchestrationsAndPipelinesButPassNoOpenRun(t *testing.T) {
 	job, err := jobs.ByName(w.db.Local(), w.Org, "o")
 	w.Must(err)
 	w.Do(func(tx *state.Tx) error {
-		return jobs.RunDue(tx, job.ID, api.JobWorld(rollout.World{}, &fleet.Index{}))
+		return jobs.RunDue(tx, job.ID, api.ScheduleWorld(rollout.World{}, &fleet.Index{}))
 	})
 	w.play([]exchange{{"PUT", all + "o/_run", "", 409, "its last run is still running"}})
 	w.Settle()

@@ -37,7 +37,7 @@ func pipelineEndpoints() map[string]endpoint {
 	all["pipelines.contexts.show"] = reading(model.PermView, noSecrets,
 		withPipeline(func(c *call, r state.Reader, at scope, p *model.PipelineRow) (any, error) {
 			viewer := c.rolloutViewer(r, at)
-			run, err := viewer.GetPipelineRun(p.ID, c.params["ctx"])
+			run, err := viewer.GetStagedRun(p.ID, c.params["ctx"])
 			if err != nil {
 				return nil, err
 			}
@@ -66,7 +66,7 @@ func withPipeline[R state.Reader](
 }
 
 func runPipeline(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (any, error) {
-	run, err := startPipeline(c, tx, at, p)
+	run, err := startStages(c, tx, at, p)
 	if err != nil {
 		return nil, err
 	}
@@ -85,12 +85,12 @@ func controlPipeline(c *call, tx *state.Tx, at scope, verb string) (any, error) 
 		return nil, err
 	}
 
-	run, err := c.rolloutViewer(tx.Before(), at).GetPipelineRun(p.ID, c.params["ctx"])
+	run, err := c.rolloutViewer(tx.Before(), at).GetStagedRun(p.ID, c.params["ctx"])
 	if err != nil {
 		return nil, err
 	}
 
-	if run, err = controlPipelineRun(c, tx, at, run, verb); err != nil {
+	if run, err = controlStagedRun(c, tx, at, run, verb); err != nil {
 		return nil, err
 	}
 

@@ -122,7 +122,7 @@ func finishStoredWrite(c *call, tx *state.Tx, at storedOwner, doc any) error {
 // withOwnership adds the owner to the document of a webhook or notification channel. It returns other documents
 // unchanged.
 func withOwnership(r state.Reader, doc any) any {
-	ownership := func(owner model.JobActor, orgID string) model.OwnerMark {
+	ownership := func(owner model.Actor, orgID string) model.OwnerMark {
 		return model.OwnerMark{Owner: account.ActorName(r, owner), OwnerProblem: access.HookReason(r, owner, orgID)}
 	}
 

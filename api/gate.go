@@ -27,7 +27,7 @@ const maxEmergency = 200
 
 // gating is a request's state with regard to the gates of environments.
 type gating struct {
-	continued *model.PipelineRunRow   // the pipeline run that the request resumes
+	continued *model.StagedRunRow     // the pipeline run that the request resumes
 	stored    *model.StoredRequestRow // the stored request that the call runs or reviews, or nil
 	isReview  bool                    // the call is a dry run of that request, by a person who may approve it
 	notes     []string                // shown in the plan of a dry run, or sent as warnings
@@ -153,7 +153,7 @@ func approvalCounts(c *call, r state.Reader, at scope) bool {
 	}
 
 	// The review may have relied on any of the approver's permissions, and not only on the one of the route.
-	approver := scope{grants: access.GrantsOf(r, model.JobActor{UserID: row.ApproverID}, at.org.ID)}
+	approver := scope{grants: access.GrantsOf(r, model.Actor{UserID: row.ApproverID}, at.org.ID)}
 	for place, permissions := range permissionsAtRequest(approver.grants, row) {
 		if row.ApproverPermissions[place]&^permissions != 0 {
 			return false
@@ -173,7 +173,7 @@ func examineGates(
 ) (verdict access.Verdict, runAt time.Time, err error) {
 	checked := access.Request{Request: req, Grants: at.grants, DriverKeys: c.rolloutServices().DriverKeys}
 	if req.ApproverID != "" {
-		checked.Approver = access.GrantsOf(tx, model.JobActor{UserID: req.ApproverID}, at.org.ID)
+		checked.Approver = access.GrantsOf(tx, model.Actor{UserID: req.ApproverID}, at.org.ID)
 	}
 
 	if verdict, err = access.Check(tx, checked); err != nil {
@@ -287,10 +287,10 @@ func describeWrite(c *call, at scope) string {
 }
 
 // describeRest describes the steps that remain when a pipeline run continues.
-func describeRest(run *model.PipelineRunRow) string {
+func describeRest(run *model.StagedRunRow) string {
 	var steps []string
 	for _, s := range run.Steps[min(run.At, len(run.Steps)):] {
-		steps = append(steps, s.Title()+" ("+cmp.Or(s.Orchestration, "webhook "+s.Webhook)+")")
+		steps = append(steps, s.Title()+" ("+cmp.Or(s.Workflow, "webhook "+s.Webhook)+")")
 	}
 
 	return "Continue run " + run.ID + " of workflow " + run.Name + " with " + strings.Join(steps, ", ")

@@ -73,10 +73,10 @@ func TestApprovedPipelineStopsForAnEdit(t *testing.T) {
 			g.ask("bob", "GET", request, "", 200, `"command":"probe"`)
 			g.ask("bob", "PUT", request+"/_approve", "", 200, `"state":"done"`)
 			g.setTool(tool)
-			_, err := rollout.PipelineRunner{Store: g.db, World: g.Runner().World}.Step(t.Context(), state.NewWatchSet())
+			_, err := rollout.StageRunner{Store: g.db, World: g.Runner().World}.Step(t.Context(), state.NewWatchSet())
 			g.Must(err)
 			g.Lead()
-			step := state.List[model.PipelineRunRow](g.db.Local(), model.ObjectsOf(g.Org))[0].Steps[0]
+			step := state.List[model.StagedRunRow](g.db.Local(), model.ObjectsOf(g.Org))[0].Steps[0]
 			if got := rollout.StateOf(g.db.Local(), g.Org, step.Rollout); got != want {
 				t.Errorf("the rollout of the step is %s, want %s", got, want)
 			}
@@ -109,7 +109,7 @@ func TestLastEditorCannotApproveTheJobOfAnother(t *testing.T) {
 			due := func() string {
 				g.Advance(2 * time.Minute)
 				g.Do(func(tx *state.Tx) error {
-					return jobs.RunDue(tx, job.ID, api.JobWorld(rollout.World{}, &fleet.Index{}))
+					return jobs.RunDue(tx, job.ID, api.ScheduleWorld(rollout.World{}, &fleet.Index{}))
 				})
 				all, err := g.admin.ListStoredRequests(t.Context(), "acme")
 				if err != nil || len(all) == 0 {
@@ -188,7 +188,7 @@ func TestRequestToContinueAPipelineNamesItsRemainingSteps(t *testing.T) {
 		`{"name": "ship", "stages": [{"name": "all", "steps": [{"name": "first", "orchestration": "tier"}]}]}`)
 	g.ask("ann", "PUT", inAcme+"/pipelines/ship/_run", "", 200, "")
 	run := inAcme + "/pipelines/ship/contexts/" +
-		state.List[model.PipelineRunRow](g.db.Local(), model.ObjectsOf(g.Org))[0].ID
+		state.List[model.StagedRunRow](g.db.Local(), model.ObjectsOf(g.Org))[0].ID
 	g.ask("ann", "PUT", run+"/_pause", "", 200, "")
 	g.write("PUT", waveEnv, `{"gates": {"approvalAbove": 0}}`)
 	g.ask("bob", "GET", g.store("ann", "PUT", run+"/_resume", "", "must approve"), "",
@@ -220,7 +220,7 @@ func TestRunsGoOnOnlyThroughTheGates(t *testing.T) {
 				g.write("POST", orchestrations, reloading)
 				g.write("POST", pipelines, shipping)
 				settle := func() {
-					_, err := rollout.PipelineRunner{Store: g.db, World: g.Runner().World}.Step(t.Context(), state.NewWatchSet())
+					_, err := rollout.StageRunner{Store: g.db, World: g.Runner().World}.Step(t.Context(), state.NewWatchSet())
 					g.Must(err)
 					g.Settle()
 				}

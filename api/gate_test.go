@@ -379,7 +379,7 @@ func TestScheduledJobWaitsForApproval(t *testing.T) {
 	for _, want := range []string{"it waits as request", "of an earlier run still waits"} {
 		g.Advance(time.Minute)
 		g.Do(func(tx *state.Tx) error {
-			return jobs.RunDue(tx, job.ID, api.JobWorld(g.Runner().World, &fleet.Index{}))
+			return jobs.RunDue(tx, job.ID, api.ScheduleWorld(g.Runner().World, &fleet.Index{}))
 		})
 		g.ask("bob", "GET", workflows+"j", "", 200, want)
 	}

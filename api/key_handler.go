@@ -101,7 +101,7 @@ func deleteKey(c *call, tx *state.Tx, at scope) (any, error) {
 		return nil, err
 	}
 
-	var successor model.JobActor
+	var successor model.Actor
 	if c.query.Has("transfer_to") {
 		if err := checkMayTransfer(c); err != nil {
 			return nil, err

@@ -69,7 +69,7 @@ func (g gatedSite) tryJob() error {
 	}
 
 	tx := state.DryRun(g.db.Local().WithTime(g.db.Now().Add(time.Minute)), "")
-	return jobs.RunDue(tx, job.ID, api.JobWorld(rollout.World{}, &fleet.Index{}))
+	return jobs.RunDue(tx, job.ID, api.ScheduleWorld(rollout.World{}, &fleet.Index{}))
 }
 
 // expectError fails unless err contains want. An empty want stands for no error.

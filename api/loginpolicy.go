@@ -175,8 +175,8 @@ func hasSensitiveEffect(tx *state.Tx) bool {
 		}
 	}
 
-	startsPipeline := len(state.Created[model.PipelineRunRow](tx)) > 0
-	return startsPipeline || slices.ContainsFunc(gate.Rollouts(tx), runsCommands) || orchestrate.Declassifies(tx)
+	startsStages := len(state.Created[model.StagedRunRow](tx)) > 0
+	return startsStages || slices.ContainsFunc(gate.Rollouts(tx), runsCommands) || orchestrate.Declassifies(tx)
 }
 
 func sensitiveTables() []string {
@@ -189,7 +189,7 @@ func sensitiveTables() []string {
 
 func runsCommands(ro *model.RolloutRow) bool {
 	isCommand := ro.Action != nil && ro.Action.Action == rollout.ActionCommand
-	return isCommand || ro.Waves.Check != "" || ro.Orchestration != nil
+	return isCommand || ro.Waves.Check != "" || ro.Workflow != nil
 }
 
 // authorizeSensitiveRoute requires a recent login for a sensitive route that has no transaction.

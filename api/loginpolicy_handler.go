@@ -105,7 +105,7 @@ func createEnrollmentLink(c *call, tx *state.Tx, issuer *model.UserRow) (any, er
 func administersLogins(r state.Reader, adminID string, user *model.UserRow) bool {
 	orgIDs := account.OrganizationsWithPolicy(r, user.ID)
 	isForeign := func(orgID string) bool {
-		return !access.GrantsOf(r, model.JobActor{UserID: adminID}, orgID).At("", "").Has(model.PermAdmin)
+		return !access.GrantsOf(r, model.Actor{UserID: adminID}, orgID).At("", "").Has(model.PermAdmin)
 	}
 
 	return !user.Admin && len(orgIDs) > 0 && !slices.ContainsFunc(orgIDs, isForeign)

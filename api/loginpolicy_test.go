@@ -412,7 +412,7 @@ func TestProviderGroupsAreReplacedAndExpire(t *testing.T) {
 		r := s.db.Local()
 		user, _ := account.UserByName(r, "carl")
 		env := state.List[model.GroupRow](r, model.GroupsOfUser("oidc:interns"))[0].Owner
-		grants := access.GrantsOf(r, model.JobActor{UserID: user.ID}, env.OrgID)
+		grants := access.GrantsOf(r, model.Actor{UserID: user.ID}, env.OrgID)
 		return grants.At("", ""), grants.At(env.ID, "")
 	}
 
@@ -588,7 +588,7 @@ func TestGroupsThatWillExpireIsolateAnEnvironment(t *testing.T) {
 				org, _ := lookup.OrganizationByName(tx, "acme")
 				carl, _ := account.UserByName(tx, "carl")
 				key := model.ApplicationKey{Name: "ci", Group: model.GroupDeployers}
-				_, err := account.CreateApplicationKey(tx, org.ID, key, model.JobActor{UserID: carl.ID})
+				_, err := account.CreateApplicationKey(tx, org.ID, key, model.Actor{UserID: carl.ID})
 				return err
 			})
 			if err != nil {

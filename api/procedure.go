@@ -111,7 +111,7 @@ func (at scope) checkPipeline(tx *state.Tx, p *model.PipelineRow) error {
 				return model.Errorf(model.Invalid, "the selector of stage %q is invalid: %s", step.Name, err.Error())
 			}
 
-			o, ok := state.Get[model.OrchestrationRow](tx, step.OrchestrationID)
+			o, ok := state.Get[model.OrchestrationRow](tx, step.WorkflowID)
 			if !ok {
 				continue
 			}

@@ -24,8 +24,8 @@ func rolloutEndpoints() map[string]endpoint {
 		"rollouts.revert":     {need: model.PermVisit, secrets: noSecrets, restores: true, write: revertRollout},
 		"rollouts.show": reading(model.PermVisit, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			viewer := c.rolloutViewer(r, at)
-			if run, ok := viewer.PipelineRun(c.params["rollout"]); ok {
-				return viewer.PipelineProgress(run), nil
+			if run, ok := viewer.StagedRun(c.params["rollout"]); ok {
+				return viewer.StagedProgress(run), nil
 			}
 
 			ro, err := viewer.Get(c.params["rollout"])
@@ -301,7 +301,7 @@ func controlRollout(c *call, tx *state.Tx, at scope, verb string) (any, error) {
 	// A rollout can be bound to the plan of a reviewed dry run, and the caller can resume it by accepting a new plan. An
 	// earlier approval does not cover that plan, so the hosts that differ may need approval again. If the rollout is the
 	// run of an orchestration, a retry resumes it too.
-	if verb == rollout.VerbResume || ro.Orchestration != nil {
+	if verb == rollout.VerbResume || ro.Workflow != nil {
 		if err := declareNewPlan(c, tx, ro); err != nil {
 			return nil, err
 		}
@@ -381,8 +381,8 @@ func listRolloutHosts(c *call, r state.Reader, at scope) (any, error) {
 
 	v := c.rolloutViewer(r, at)
 	v.WithEffects = c.flag("effects", false)
-	if run, ok := v.PipelineRun(c.params["rollout"]); ok {
-		return list(v.PipelineHosts(run, want)), nil
+	if run, ok := v.StagedRun(c.params["rollout"]); ok {
+		return list(v.StagedHosts(run, want)), nil
 	}
 
 	ro, err := v.Get(c.params["rollout"])

@@ -163,17 +163,17 @@ func runWorkflow(c *call, tx *state.Tx, at scope, w workflow.Rows) (_ any, err e
 	var id string
 	switch {
 	case w.Orchestration != nil:
-		err = startOrchestration(c, tx, at, rollout.RunRequest{Orchestration: w.Orchestration, Selector: query})
+		err = startSteps(c, tx, at, rollout.RunRequest{Orchestration: w.Orchestration, Selector: query})
 		id = rolloutID(c)
 	case w.Pipeline != nil:
-		var run *model.PipelineRunRow
-		if run, err = startPipeline(c, tx, at, w.Pipeline); err == nil {
+		var run *model.StagedRunRow
+		if run, err = startStages(c, tx, at, w.Pipeline); err == nil {
 			id = run.ID
 		}
 	default:
 		var job *model.JobRow
 		if job, err = startJob(c, tx, at, w.Job); err == nil {
-			id = cmp.Or(job.PipelineRun, job.Rollout)
+			id = cmp.Or(job.StagedRun, job.Rollout)
 		}
 	}
 
@@ -204,7 +204,7 @@ func controlRolloutOrRun(c *call, tx *state.Tx, at scope, verb string) (any, err
 		verb = rollout.VerbSkip
 	}
 
-	if run, ok := c.rolloutViewer(tx.Before(), at).PipelineRun(c.params["rollout"]); ok {
+	if run, ok := c.rolloutViewer(tx.Before(), at).StagedRun(c.params["rollout"]); ok {
 		return controlStages(c, tx, at, run, verb)
 	}
 
@@ -216,7 +216,7 @@ func controlRolloutOrRun(c *call, tx *state.Tx, at scope, verb string) (any, err
 }
 
 // controlStages pauses, resumes, cancels or retries the run of a workflow with stages, on a route for rollouts.
-func controlStages(c *call, tx *state.Tx, at scope, run *model.PipelineRunRow, verb string) (any, error) {
+func controlStages(c *call, tx *state.Tx, at scope, run *model.StagedRunRow, verb string) (any, error) {
 	if c.query.Has("host") || c.flag("kill", false) {
 		return nil, model.Errorf(model.Invalid,
 			"run %s has several stages: to use host or kill, specify the rollout of one stage; nothing was done", run.ID)
@@ -226,12 +226,12 @@ func controlStages(c *call, tx *state.Tx, at scope, run *model.PipelineRunRow, v
 		verb = rollout.VerbRestart
 	}
 
-	run, err := controlPipelineRun(c, tx, at, run, verb)
+	run, err := controlStagedRun(c, tx, at, run, verb)
 	if err != nil {
 		return nil, err
 	}
 
-	return c.rolloutViewer(tx.Untracked(), at).PipelineRollout(run), nil
+	return c.rolloutViewer(tx.Untracked(), at).StagedRollout(run), nil
 }
 
 // skipHosts continues the run in the path without its failed hosts, or without the host that it waits for.
@@ -241,7 +241,7 @@ func skipHosts(c *call, tx *state.Tx, at scope) (any, error) {
 		return nil, err
 	}
 
-	if run.Orchestration == nil || c.query.Has("host") {
+	if run.Workflow == nil || c.query.Has("host") {
 		return nil, model.Errorf(model.Invalid, "skip only applies to all failed hosts in a run of a workflow: "+
 			"to continue another rollout without its failed hosts, resume it")
 	}

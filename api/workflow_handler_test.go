@@ -34,7 +34,7 @@ func (w *waveSite) runSchedules(delay time.Duration) {
 	w.Advance(lookup.All[model.JobRow](w.db.Local(), w.Org)[0].Next.Add(delay).Sub(w.db.Now()))
 	due, _ := jobs.Due(w.db.Local(), w.db.Now())
 	for _, id := range due {
-		world := api.JobWorld(rollout.World{}, &fleet.Index{})
+		world := api.ScheduleWorld(rollout.World{}, &fleet.Index{})
 		if err := w.db.Update(w.t.Context(), func(tx *state.Tx) error { return jobs.RunDue(tx, id, world) }); err != nil {
 			w.update(func(tx *state.Tx) error { return jobs.FailDue(tx, id, err) })
 		}
@@ -45,7 +45,7 @@ func (w *waveSite) runSchedules(delay time.Duration) {
 func (w *waveSite) settleStages() {
 	w.t.Helper()
 	call := func(context.Context, *model.Webhook, string) model.DeliveryRecord { return model.DeliveryRecord{} }
-	runner := rollout.PipelineRunner{Store: w.db, World: w.Runner().World, Call: call}
+	runner := rollout.StageRunner{Store: w.db, World: w.Runner().World, Call: call}
 	for idle := time.Duration(0); idle == 0; {
 		w.Settle()
 		var err error

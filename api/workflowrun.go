@@ -28,9 +28,9 @@ func startJob(c *call, tx *state.Tx, at scope, job *model.JobRow) (*model.JobRow
 	return jobs.ByName(tx, at.org.ID, job.Name)
 }
 
-// startOrchestration completes req with the caller, the host in the path and the waves in the query, and starts the run
+// startSteps completes req with the caller, the host in the path and the waves in the query, and starts the run
 // as the request's rollout.
-func startOrchestration(c *call, tx *state.Tx, at scope, req rollout.RunRequest) (err error) {
+func startSteps(c *call, tx *state.Tx, at scope, req rollout.RunRequest) (err error) {
 	req.Author = c.caller.asActor()
 	if req.Waves, err = parseWaves(c, tx.Before(), at); err != nil {
 		return err
@@ -75,15 +75,15 @@ func controlRun(c *call, tx *state.Tx, at scope, run *model.RolloutRow, verb str
 	return err
 }
 
-// startPipeline starts a run of a pipeline with the caller's permissions.
-func startPipeline(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (*model.PipelineRunRow, error) {
+// startStages starts a run of a pipeline with the caller's permissions.
+func startStages(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (*model.StagedRunRow, error) {
 	if waves, err := parseWaves(c, tx.Before(), at); err != nil || waves != (model.Waves{}) {
-		return nil, rollout.ErrPipelineWaves()
+		return nil, rollout.ErrStagedWaves()
 	}
 
 	state.Admit(tx, at.org.ID)
-	req := rollout.PipelineRequest{Pipeline: p, Author: c.caller.asActor()}
-	run, found, err := c.rolloutServices().StartPipeline(tx, req)
+	req := rollout.StagedRequest{Pipeline: p, Author: c.caller.asActor()}
+	run, found, err := c.rolloutServices().StartStages(tx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -93,15 +93,15 @@ func startPipeline(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (*mode
 	return run, nil
 }
 
-// controlPipelineRun applies a verb to a run of a pipeline, and returns the updated run.
-func controlPipelineRun(
-	c *call, tx *state.Tx, at scope, run *model.PipelineRunRow, verb string,
-) (*model.PipelineRunRow, error) {
-	if !c.rolloutViewer(tx.Before(), at).MayPipeline(run, verb) {
+// controlStagedRun applies a verb to a run of a pipeline, and returns the updated run.
+func controlStagedRun(
+	c *call, tx *state.Tx, at scope, run *model.StagedRunRow, verb string,
+) (*model.StagedRunRow, error) {
+	if !c.rolloutViewer(tx.Before(), at).MayControlStages(run, verb) {
 		return nil, errForbidden()
 	}
 
-	run, err := rollout.ControlPipeline(tx, run, verb)
+	run, err := rollout.ControlStages(tx, run, verb)
 	if err != nil {
 		return nil, err
 	}
@@ -150,9 +150,9 @@ func triggerRuns(c *call, tx *state.Tx, at scope) (err error) {
 func triggerWarnings(c *call, dryRun bool) (all []string) {
 	for _, ro := range c.triggered.runs {
 		if dryRun {
-			all = append(all, "this would start workflow "+ro.Orchestration.Name)
+			all = append(all, "this would start workflow "+ro.Workflow.Name)
 		} else {
-			all = append(all, "this starts workflow "+ro.Orchestration.Name+": see muster rollout show "+ro.ID)
+			all = append(all, "this starts workflow "+ro.Workflow.Name+": see muster rollout show "+ro.ID)
 		}
 	}
 

@@ -81,7 +81,7 @@ func (s *Site) Runner() rollout.Runner {
 }
 
 // Grants is an access.Source that lets every actor do everything, except that Barred may do nothing.
-func Grants(_ state.Reader, actor model.JobActor, _ string) access.Grants {
+func Grants(_ state.Reader, actor model.Actor, _ string) access.Grants {
 	if actor.Name == Barred {
 		return access.Grants{}
 	}

@@ -36,7 +36,7 @@ func pipelineStep(r state.Reader, row model.StepRow) model.Step {
 		step.Webhook = hook.Name
 	}
 
-	if o, ok := state.Get[model.OrchestrationRow](r, row.OrchestrationID); ok {
+	if o, ok := state.Get[model.OrchestrationRow](r, row.WorkflowID); ok {
 		step.Orchestration = o.Name
 	}
 

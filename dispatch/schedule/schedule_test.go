@@ -64,7 +64,7 @@ func (w *fixture) host(name string) {
 func (w *fixture) job(doc model.Job) {
 	w.t.Helper()
 	w.do(func(tx *state.Tx) error {
-		_, err := jobs.Create(tx, w.org, doc, model.JobActor{Name: "ann"})
+		_, err := jobs.Create(tx, w.org, doc, model.Actor{Name: "ann"})
 		return err
 	})
 }
@@ -92,7 +92,7 @@ func (w *fixture) startLeader() (stop func()) {
 			Store: w.db,
 			Log:   slog.New(slog.DiscardHandler),
 			World: jobs.World{
-				Actions: rollout.World{Grants: func(_ state.Reader, _ model.JobActor, orgID string) access.Grants {
+				Actions: rollout.World{Grants: func(_ state.Reader, _ model.Actor, orgID string) access.Grants {
 					w.mu.Lock()
 					defer w.mu.Unlock()
 					w.asked = append(w.asked, orgID)

@@ -205,7 +205,7 @@ func (r *rig) jobsFail(count int) {
 				Enabled: json.RawMessage("true"),
 				Action:  "STOP_HOST",
 				Input:   "organizations/acme/environments/none/hosts/none",
-			}, model.JobActor{Name: "ann"})
+			}, model.Actor{Name: "ann"})
 			if err != nil {
 				return err
 			}

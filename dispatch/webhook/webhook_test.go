@@ -374,7 +374,7 @@ func TestEventsWaitWhileTheOwnerLacksPermission(t *testing.T) {
 	r.hook("environment.*")
 	r.do(func(tx *state.Tx) error {
 		hook, _ := state.Edit[model.WebhookRow](tx, r.hookID())
-		hook.OwnedBy = model.JobActor{UserID: "BOB", Name: "bob"}
+		hook.OwnedBy = model.Actor{UserID: "BOB", Name: "bob"}
 		return errors.Join(state.Put(tx, hook), state.Put(tx, &model.UserRow{ID: "BOB", Username: "bob"}))
 	})
 

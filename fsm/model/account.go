@@ -222,7 +222,7 @@ type InvitationRow struct {
 	// confirm such an acceptance.
 	AcceptedBy string `json:"acceptedBy,omitempty"`
 	// OwnedBy is who invited the user. The invitation can be accepted only while that actor manages the group.
-	OwnedBy JobActor `json:"ownedBy,omitzero"`
+	OwnedBy Actor `json:"ownedBy,omitzero"`
 }
 
 // Table names the table of invitations.

@@ -158,7 +158,7 @@ type EnrollToken struct {
 	AppIDs    []string  `json:"appIds,omitempty"` // installed on its hosts, in this order
 
 	// OwnedBy is who received the token's secret. The token works only while that actor may deploy.
-	OwnedBy JobActor `json:"ownedBy,omitzero"`
+	OwnedBy Actor `json:"ownedBy,omitzero"`
 
 	TakeOver bool `json:"takeOver,omitempty"` // machines may become hosts that have secrets or other labels, by their name
 

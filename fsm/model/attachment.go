@@ -73,7 +73,7 @@ type FileLinkRow struct {
 	File    string    `json:"file"`  // name of the file when the URL was created
 	Made    time.Time `json:"made"`
 	Expires time.Time `json:"expires"`
-	OwnedBy JobActor  `json:"ownedBy"` // who requested it; it works only while they may read the file
+	OwnedBy Actor     `json:"ownedBy"` // who requested it; it works only while they may read the file
 	// Sources are the origins of the settings that the file read when the URL was created. The URL may reveal only these
 	// settings.
 	Sources []Source `json:"sources,omitempty"`

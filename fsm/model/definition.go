@@ -111,7 +111,7 @@ type WebhookRow struct {
 	// Since is the index of the first event that the webhook may get.
 	Since uint64 `json:"since,omitempty"`
 	// OwnedBy is who decided where the events go. They are sent only while that actor may read them.
-	OwnedBy JobActor `json:"ownedBy,omitzero"`
+	OwnedBy Actor `json:"ownedBy,omitzero"`
 }
 
 // Ranges extends Object.Ranges with EventWebhooks if the webhook subscribes to events.
@@ -185,7 +185,7 @@ func (n *NotificationChannel) Validate() error {
 type NotificationRow struct {
 	Object
 	Document NotificationChannel `json:"document"`
-	OwnedBy  JobActor            `json:"ownedBy,omitzero"` // as in WebhookRow
+	OwnedBy  Actor               `json:"ownedBy,omitzero"` // as in WebhookRow
 }
 
 // Table names the table of notification channels.

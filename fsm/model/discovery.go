@@ -23,7 +23,7 @@ type DiscoveryRow struct {
 	Observe bool `json:"observe,omitempty"` // every accepted machine becomes an observed host
 
 	// OwnedBy is who last set AutoAccept. Machines are accepted automatically only while that actor may deploy.
-	OwnedBy JobActor `json:"ownedBy,omitzero"`
+	OwnedBy Actor `json:"ownedBy,omitzero"`
 }
 
 // On reports whether machines may ask.

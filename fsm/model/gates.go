@@ -298,7 +298,7 @@ type Clearance struct {
 	AnyTime   bool   `json:"anyTime,omitempty"`   // it needs no window
 
 	// OwnedBy is who started or last resumed the rollout. Its revisions reach more hosts only while that actor may deploy.
-	OwnedBy JobActor `json:"ownedBy,omitzero"`
+	OwnedBy Actor `json:"ownedBy,omitzero"`
 }
 
 // GateUseRow records one user's recent activity in an environment that requires approval.

@@ -244,8 +244,8 @@ func (t JobTarget) String() string {
 	return s + "/applications/" + t.Application + "/handlers/" + t.Handler
 }
 
-// JobActor is the user or API key in whose name something acts later, such as a job, a token or a webhook.
-type JobActor struct {
+// Actor is the user or API key in whose name something acts later, such as a job, a token or a webhook.
+type Actor struct {
 	UserID string `json:"userId,omitempty"`
 	KeyID  string `json:"keyId,omitempty"` // set for an API key
 	Name   string `json:"name"`
@@ -255,7 +255,7 @@ type JobActor struct {
 type JobRow struct {
 	Object
 	Document Job       `json:"document"`
-	Actor    JobActor  `json:"actor"`
+	Actor    Actor     `json:"actor"`
 	Next     time.Time `json:"next,omitzero"` // next scheduled run; zero: none
 	LastRun  time.Time `json:"lastRun,omitzero"`
 	Error    string    `json:"error,omitempty"` // error from the last run
@@ -264,8 +264,8 @@ type JobRow struct {
 
 	Unstarted []UnstartedRun `json:"unstarted,omitempty"` // the latest ones, oldest first
 
-	PipelineRun string   `json:"pipelineRun,omitempty"` // id of the run of a pipeline that it began last
-	Editors     []string `json:"editors,omitempty"`     // IDs of the users behind its last edit
+	StagedRun string   `json:"pipelineRun,omitempty"` // id of the run of a pipeline that it began last
+	Editors   []string `json:"editors,omitempty"`     // IDs of the users behind its last edit
 }
 
 // UnstartedRun is a run of a job that has left no rollout.

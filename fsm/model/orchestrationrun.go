@@ -5,20 +5,20 @@ import (
 	"time"
 )
 
-// OrchestrationRun is the copy of an orchestration that its rollout keeps, so that later edits don't affect the run.
-type OrchestrationRun struct {
+// StepsRun is the copy of an orchestration that its rollout keeps, so that later edits don't affect the run.
+type StepsRun struct {
 	ID         string         `json:"id"` // ID of the orchestration
 	Name       string         `json:"name"`
 	Version    int            `json:"version"`
 	Operations []RunOperation `json:"operations"`
-	Author     JobActor       `json:"author"` // each operation requires this actor's current permissions
+	Author     Actor          `json:"author"` // each operation requires this actor's current permissions
 
 	// After is the ID of the rollout that triggered the run. It is cleared when that rollout ends.
 	After     string `json:"after,omitempty"`
 	Triggered bool   `json:"triggered,omitempty"` // a setting has started it
 	Scheduled bool   `json:"scheduled,omitempty"` // a job has started it, so it skips unreachable hosts
-	// Pipeline is the id of the run of a pipeline, until the turn of this step comes.
-	Pipeline string `json:"pipeline,omitempty"`
+	// StagedRun is the ID of the run in which this run is a stage, until that stage starts.
+	StagedRun string `json:"stagedRun,omitempty"`
 }
 
 // RunOperation is an operation of a run.
@@ -29,7 +29,7 @@ type RunOperation struct {
 }
 
 // OtherHosts returns the IDs of the hosts that run commands on behalf of other hosts. The run may be nil.
-func (r *OrchestrationRun) OtherHosts() (ids []string) {
+func (r *StepsRun) OtherHosts() (ids []string) {
 	if r == nil {
 		return nil
 	}

@@ -43,7 +43,7 @@ type OrganizationRow struct {
 
 	MaxKeyLifetime string `json:"maxKeyLifetime,omitempty"`
 	// AccessOwner is who created or last reset SecretKey, which works only while that actor is an administrator.
-	AccessOwner JobActor `json:"accessOwner,omitzero"`
+	AccessOwner Actor `json:"accessOwner,omitzero"`
 	// Offboarded has the IDs of the users who have no permissions here until someone adds them to a group again, even if
 	// their OpenID provider says that they are in a group.
 	Offboarded []string `json:"offboarded,omitempty"`

@@ -10,7 +10,7 @@ type OwnerMark struct {
 
 // IsNobody reports whether the actor is neither a user nor an API key. Objects that the server creates by itself have
 // such an owner.
-func (a JobActor) IsNobody() bool { return a.UserID == "" && a.KeyID == "" }
+func (a Actor) IsNobody() bool { return a.UserID == "" && a.KeyID == "" }
 
 // Offboarding reports what removing a person from an organization has stopped, and what is left for people to do.
 type Offboarding struct {

@@ -43,9 +43,9 @@ type Step struct {
 	Selector string `json:"query,omitempty"`
 }
 
-// maxPipelineSteps limits the stages of a pipeline, and their steps in all. A run creates a rollout for each step at
+// MaxStages limits the stages of a pipeline, and their steps in all. A run creates a rollout for each step at
 // once.
-const maxPipelineSteps = 50
+const MaxStages = 50
 
 // Validate checks the pipeline's size and names, and that each step either runs an orchestration or calls a webhook. It
 // returns an Invalid error with one message per problem. It doesn't check that the referenced objects exist.
@@ -57,8 +57,8 @@ func (p *Pipeline) Validate() error {
 		steps += len(stage.Steps)
 	}
 
-	if max(steps, len(p.Stages)) > maxPipelineSteps {
-		c.fail("a pipeline has at most %d stages, and %[1]d steps in all: divide it", maxPipelineSteps)
+	if max(steps, len(p.Stages)) > MaxStages {
+		c.fail("a pipeline has at most %d stages, and %[1]d steps in all: divide it", MaxStages)
 		return c.err()
 	}
 
@@ -103,13 +103,13 @@ type StageRow struct {
 
 // StepRow is a step in the row of its pipeline.
 type StepRow struct {
-	Name            string   `json:"name"`
-	Description     string   `json:"description,omitempty"`
-	Order           int      `json:"order,omitempty"`
-	WebhookID       string   `json:"webhookId,omitempty"`
-	OrchestrationID string   `json:"orchestrationId,omitempty"`
-	Hostgroups      []string `json:"hostgroups,omitempty"` // ids, in the order of their positions
-	Selector        string   `json:"query,omitempty"`
+	Name        string   `json:"name"`
+	Description string   `json:"description,omitempty"`
+	Order       int      `json:"order,omitempty"`
+	WebhookID   string   `json:"webhookId,omitempty"`
+	WorkflowID  string   `json:"orchestrationId,omitempty"`
+	Hostgroups  []string `json:"hostgroups,omitempty"` // ids, in the order of their positions
+	Selector    string   `json:"query,omitempty"`
 }
 
 // Sort puts the stages, and the steps of each, in the order in which they run.
@@ -129,7 +129,7 @@ func (p *PipelineRow) Ranges() []string {
 	var named []string
 	for _, stage := range p.Stages {
 		for _, step := range stage.Steps {
-			for _, id := range append([]string{cmp.Or(step.WebhookID, step.OrchestrationID)}, step.Hostgroups...) {
+			for _, id := range append([]string{cmp.Or(step.WebhookID, step.WorkflowID)}, step.Hostgroups...) {
 				named = append(named, Naming(id))
 			}
 		}
@@ -139,13 +139,13 @@ func (p *PipelineRow) Ranges() []string {
 	return append(p.Object.Ranges(), slices.Compact(named)...)
 }
 
-// PipelineRunRow is a run of a pipeline. Later edits of the pipeline do not change it.
-type PipelineRunRow struct {
+// StagedRunRow is a run of a pipeline. Later edits of the pipeline do not change it.
+type StagedRunRow struct {
 	ID         string    `json:"id"`
 	OrgID      string    `json:"orgId"`
-	PipelineID string    `json:"pipelineId"`
+	WorkflowID string    `json:"workflowId"`
 	Name       string    `json:"name"` // name of the pipeline
-	Author     JobActor  `json:"author"`
+	Author     Actor     `json:"author"`
 	Actor      string    `json:"actor"`
 	Created    time.Time `json:"created"`
 	Epoch      uint64    `json:"epoch,omitempty"` // epoch in which a user last started or controlled it
@@ -160,17 +160,17 @@ type PipelineRunRow struct {
 
 // RunStep is a step in a run of a pipeline. While an orchestration is running, its rollout has the state.
 type RunStep struct {
-	Stage         string       `json:"stage"`
-	Name          string       `json:"name"`
-	Orchestration string       `json:"orchestration,omitempty"` // name of the orchestration
-	Rollout       string       `json:"rollout,omitempty"`       // ID of its rollout
-	Webhook       string       `json:"webhook,omitempty"`       // name of the webhook
-	WebhookID     string       `json:"webhookId,omitempty"`
-	Call          string       `json:"call,omitempty"` // id of the last call of the webhook
-	State         RolloutState `json:"state"`
-	Started       time.Time    `json:"started,omitzero"`
-	Ended         time.Time    `json:"ended,omitzero"`
-	Error         string       `json:"error,omitempty"`
+	Stage     string       `json:"stage"`
+	Name      string       `json:"name"`
+	Workflow  string       `json:"workflow,omitempty"` // name of the orchestration
+	Rollout   string       `json:"rollout,omitempty"`  // ID of its rollout
+	Webhook   string       `json:"webhook,omitempty"`  // name of the webhook
+	WebhookID string       `json:"webhookId,omitempty"`
+	Call      string       `json:"call,omitempty"` // id of the last call of the webhook
+	State     RolloutState `json:"state"`
+	Started   time.Time    `json:"started,omitzero"`
+	Ended     time.Time    `json:"ended,omitzero"`
+	Error     string       `json:"error,omitempty"`
 }
 
 // Title returns the name of the step as a stage of a workflow.
@@ -183,23 +183,23 @@ func (s RunStep) Title() string {
 }
 
 // Table names the table of runs of pipelines.
-func (*PipelineRunRow) Table() string { return "pipelinerun" }
+func (*StagedRunRow) Table() string { return "stagedrun" }
 
 // Key returns a key in the format of RolloutKey.
-func (p *PipelineRunRow) Key() string { return RolloutKey(p.OrgID, p.ID) }
+func (p *StagedRunRow) Key() string { return RolloutKey(p.OrgID, p.ID) }
 
 // Ranges returns the runs of the organization and of the pipeline, and the open ones under the names for active
 // rollouts.
-func (p *PipelineRunRow) Ranges() []string {
+func (p *StagedRunRow) Ranges() []string {
 	if p.Outcome == "" {
-		return []string{ObjectsOf(p.OrgID), RunsOf(p.PipelineID), ActiveRollouts, ActiveRolloutsOf(p.OrgID)}
+		return []string{ObjectsOf(p.OrgID), RunsOf(p.WorkflowID), ActiveRollouts, ActiveRolloutsOf(p.OrgID)}
 	}
 
-	return []string{ObjectsOf(p.OrgID), RunsOf(p.PipelineID)}
+	return []string{ObjectsOf(p.OrgID), RunsOf(p.WorkflowID)}
 }
 
 // Parent returns the organization.
-func (p *PipelineRunRow) Parent() (table, key string) { return "organization", p.OrgID }
+func (p *StagedRunRow) Parent() (table, key string) { return "organization", p.OrgID }
 
 // PipelineContext is a run of a pipeline (contract section 3.7).
 type PipelineContext struct {

@@ -61,7 +61,7 @@ type RolloutRow struct {
 
 	// Author is the actor who requested the action or supplied Waves.Check. Both run with the permissions that the author
 	// has when each host's turn comes.
-	Author JobActor `json:"author,omitzero"`
+	Author Actor `json:"author,omitzero"`
 
 	Clearance Clearance `json:"clearance,omitzero"`
 	Paced     bool      `json:"paced,omitempty"` // it has waves, because a gate or the order may hold hosts back
@@ -84,8 +84,8 @@ type RolloutRow struct {
 	// receive.
 	Plan string `json:"plan,omitempty"`
 
-	Orchestration *OrchestrationRun `json:"orchestration,omitempty"` // if its action is the run of one
-	Repair        Repair            `json:"repair,omitzero"`         // if its action is a repair
+	Workflow *StepsRun `json:"workflow,omitempty"` // if its action is the run of one
+	Repair   Repair    `json:"repair,omitzero"`    // if its action is a repair
 
 	// After has the IDs of the rollouts that it lets finish first, unless they are blocked.
 	After []string `json:"after,omitempty"`
@@ -141,8 +141,8 @@ func (r *RolloutRow) Ranges() []string {
 		ranges = append(ranges, ActiveRollouts, ActiveRolloutsOf(r.OrgID))
 	}
 
-	if r.Orchestration != nil {
-		ranges = append(ranges, RunsOf(r.Orchestration.ID))
+	if r.Workflow != nil {
+		ranges = append(ranges, RunsOf(r.Workflow.ID))
 	}
 
 	return ranges

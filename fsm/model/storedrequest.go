@@ -40,7 +40,7 @@ type StoredRequestRow struct {
 	Created     time.Time    `json:"created"`
 	Expires     time.Time    `json:"expires"`
 	Epoch       uint64       `json:"epoch"`
-	Actor       JobActor     `json:"actor"`
+	Actor       Actor        `json:"actor"`
 	Person      string       `json:"person"`            // id of the user, or of the key's owner
 	Holders     []string     `json:"holders,omitempty"` // IDs of all users behind the actor when it was stored
 	Description string       `json:"description"`

@@ -24,7 +24,7 @@ type Waves struct {
 	Soak string `json:"soak,omitempty"`
 
 	// Author is who asks for Check or an action in a request. It moves to RolloutRow.Author.
-	Author JobActor `json:"-"`
+	Author Actor `json:"-"`
 }
 
 // Limits of Waves.

@@ -178,8 +178,8 @@ func (w *Workflow) Validate() error {
 		c.fail("a workflow with stages can't have steps, hosts, waves or on: put those in the workflows that it runs")
 	case w.ComoditJob != nil && (w.UsesSteps() || len(w.Stages) > 0):
 		c.fail("a workflow with comoditJob can't have steps, stages, hosts, waves or on: create another workflow for those")
-	case len(w.Steps) > maxOperations || len(w.Stages) > maxPipelineSteps:
-		c.fail("a workflow has at most %d steps or %d stages: split it", maxOperations, maxPipelineSteps)
+	case len(w.Steps) > maxOperations || len(w.Stages) > MaxStages:
+		c.fail("a workflow has at most %d steps or %d stages: split it", maxOperations, MaxStages)
 	case len(w.On) > maxTriggers || slices.Contains(w.On, ""):
 		c.fail("on: specify the keys of up to %d settings", maxTriggers)
 	case w.Waves.Canary != "":

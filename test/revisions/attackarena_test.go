@@ -117,7 +117,7 @@ func newArena(t *testing.T) *arena {
 
 	w.api = built
 	w.server.handler = built.Handler()
-	w.world = api.JobWorld(rollout.World{Driver: w.drivers.Driver}, &w.server.fleet).Actions
+	w.world = api.ScheduleWorld(rollout.World{Driver: w.drivers.Driver}, &w.server.fleet).Actions
 	return w
 }
 
@@ -308,7 +308,7 @@ func (w *arena) stepLeader() bool {
 	_, err := w.api.StepStoredRequests(ctx, state.NewWatchSet(), nil)
 	w.must(err)
 
-	pipelines := rollout.PipelineRunner{Store: w.db, World: w.world, Call: watchedHooks{w}.call}
+	pipelines := rollout.StageRunner{Store: w.db, World: w.world, Call: watchedHooks{w}.call}
 	_, err = pipelines.Step(ctx, state.NewWatchSet())
 	w.must(err)
 
@@ -326,7 +326,7 @@ func (w *arena) runDueJobs() {
 	view := w.db.Local()
 	due, _ := jobs.Due(view, view.Now())
 	for _, id := range due {
-		world := api.JobWorld(w.world, &w.server.fleet)
+		world := api.ScheduleWorld(w.world, &w.server.fleet)
 		if err := w.db.Update(w.t.Context(), func(tx *state.Tx) error { return jobs.RunDue(tx, id, world) }); err != nil {
 			w.update(func(tx *state.Tx) error { return jobs.FailDue(tx, id, err) })
 		}

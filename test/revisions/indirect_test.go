@@ -341,7 +341,7 @@ func TestTokenStopsWhenItsMachinesWouldChangeAnotherEnvironment(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newTeam(t)
 			envID := get[model.Environment](s.cluster, staging).UUID
-			dana := model.JobActor{UserID: get[model.User](s.cluster, "/users/dana").UUID, Name: "dana"}
+			dana := model.Actor{UserID: get[model.User](s.cluster, "/users/dana").UUID, Name: "dana"}
 			s.update(func(tx *state.Tx) error {
 				_, err := enrollment.CreateEnrollToken(tx, envID, "old", coretest.KeyOf("old"), 0, time.Time{}, "dana")
 				return errors.Join(err, access.RecordOwners(tx, dana))

@@ -42,7 +42,7 @@ func NewRolloutID(tx *state.Tx, orgID string) string {
 		}
 
 		_, isRollout := state.Get[model.RolloutRow](tx.Untracked(), model.RolloutKey(orgID, id))
-		_, isRun := state.Get[model.PipelineRunRow](tx.Untracked(), model.RolloutKey(orgID, id))
+		_, isRun := state.Get[model.StagedRunRow](tx.Untracked(), model.RolloutKey(orgID, id))
 		if !isRollout && !isRun {
 			return id
 		}
@@ -92,7 +92,7 @@ func SetWaves(r state.Reader, ro *model.RolloutRow, waves model.Waves, several b
 	}
 
 	// The author is kept in ro.Author, not in the stored options.
-	waves.Author = model.JobActor{}
+	waves.Author = model.Actor{}
 	waves.Batch = cmp.Or(waves.Batch, defaults.Batch)
 	waves.MaxFailures = cmp.Or(waves.MaxFailures, defaults.MaxFailures)
 	waves = completeWaves(waves)

@@ -11,7 +11,7 @@ import (
 // RecordEditor records the people behind actor as the editors of the orchestrations, pipelines and jobs that a
 // transaction has written. These may later run in somebody else's name, and whoever decided what they do must not be
 // able to approve such a run.
-func RecordEditor(tx *state.Tx, actor model.JobActor) error {
+func RecordEditor(tx *state.Tx, actor model.Actor) error {
 	people := account.People(tx.Before(), actor)
 	for _, change := range state.Changed[model.OrchestrationRow](tx) {
 		if change.New == nil {

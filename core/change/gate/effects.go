@@ -377,7 +377,7 @@ func Binding(tx *state.Tx) (string, error) {
 		}
 
 		action := []any{ro.Action, ro.Waves.Check}
-		if run := ro.Orchestration; run != nil {
+		if run := ro.Workflow; run != nil {
 			action = append(action, run.ID, run.Operations)
 		}
 

@@ -28,7 +28,7 @@ const (
 // Request describes who makes a write, and what may exempt it from the gates.
 type Request struct {
 	OrgID      string
-	Actor      model.JobActor
+	Actor      model.Actor
 	ApproverID string // the second person who has approved it, or ""
 	Emergency  string // the reason for bypassing all gates; the caller checks the permission
 }
@@ -50,7 +50,7 @@ type Verdict struct {
 func (v Verdict) Holds() bool { return v.Approval || !v.NotBefore.IsZero() }
 
 // Person returns the id of the user that an actor counts as. An API key counts as its owner.
-func Person(r state.Reader, actor model.JobActor) string { return account.Person(r, actor) }
+func Person(r state.Reader, actor model.Actor) string { return account.Person(r, actor) }
 
 // Examine checks what a transaction has written against the gates of the affected environments. Call it after the last
 // write. If the verdict holds the transaction, discard the transaction and Store the request. Otherwise call Clear

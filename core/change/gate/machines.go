@@ -22,7 +22,7 @@ func DeclareMachines(tx *state.Tx, hostIDs []string) { tx.Note(plannedMachines(h
 // ClaimToken records that a transaction hands the enrollment token of a host's machine to an actor, who can then make
 // any machine that host. Under an approval gate, Examine holds the transaction. A stored request cannot return the
 // token, so the person can then repeat the request without another approval, until a machine has enrolled.
-func ClaimToken(tx *state.Tx, hostID string, actor model.JobActor) error {
+func ClaimToken(tx *state.Tx, hostID string, actor model.Actor) error {
 	machine, ok := state.Edit[model.MachineRow](tx, hostID)
 	person := Person(tx, actor)
 	if !ok || machine.TokenHolder == person {

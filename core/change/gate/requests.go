@@ -196,7 +196,7 @@ func editOpen(tx *state.Tx, key string) (*model.StoredRequestRow, error) {
 // CheckApprover returns an error if an actor cannot approve a request. It does not check the actor's permissions. It
 // returns a Forbidden error if the actor is not a second person, and a Conflict error if the request is not waiting for
 // approval.
-func CheckApprover(r state.Reader, row *model.StoredRequestRow, actor model.JobActor) error {
+func CheckApprover(r state.Reader, row *model.StoredRequestRow, actor model.Actor) error {
 	switch now, _ := StateOf(r, row); {
 	case actor.UserID == "":
 		return model.Errorf(model.Forbidden, "an API key cannot approve: log in as a person")
@@ -218,7 +218,7 @@ func CheckApprover(r state.Reader, row *model.StoredRequestRow, actor model.JobA
 // and the request is bound to it unless it already has a plan. permissions becomes the row's ApproverPermissions. It
 // returns the same errors as CheckApprover.
 func Approve(
-	tx *state.Tx, key string, actor model.JobActor, permissions map[string]model.Permissions, planID string,
+	tx *state.Tx, key string, actor model.Actor, permissions map[string]model.Permissions, planID string,
 ) (*model.StoredRequestRow, error) {
 	row, err := editOpen(tx, key)
 	if err != nil {
@@ -286,7 +286,7 @@ func editDue(tx *state.Tx, key string) (*model.StoredRequestRow, bool) {
 // transaction that performs the request's write, so that the request runs only once. run is the pipeline run that the
 // write continues, or nil. It returns an Unavailable error if the request is not due, and a Conflict error if the write
 // would now do something different, or its API key has changed hands.
-func Finish(tx *state.Tx, key string, rolloutIDs []string, run *model.PipelineRunRow) error {
+func Finish(tx *state.Tx, key string, rolloutIDs []string, run *model.StagedRunRow) error {
 	row, due := editDue(tx, key)
 	if !due {
 		return model.Errorf(model.Unavailable, "the request is not due")
@@ -309,7 +309,7 @@ func Finish(tx *state.Tx, key string, rolloutIDs []string, run *model.PipelineRu
 	row.Rollouts = rolloutIDs
 
 	// If the write started a pipeline run, the request refers to that one.
-	for _, started := range state.Created[model.PipelineRunRow](tx) {
+	for _, started := range state.Created[model.StagedRunRow](tx) {
 		run = started
 	}
 

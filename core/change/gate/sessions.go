@@ -23,7 +23,7 @@ type sessionRequest struct{ envID, hostID string }
 
 // OpenSessions allows an actor to open sessions on a host for an hour, and returns when that ends. Examine holds the
 // transaction until it is approved. It can fail with a Conflict error.
-func OpenSessions(tx *state.Tx, host *model.HostRow, actor model.JobActor) (time.Time, error) {
+func OpenSessions(tx *state.Tx, host *model.HostRow, actor model.Actor) (time.Time, error) {
 	if gatesOf(tx, host).IsZero() {
 		return time.Time{}, model.Errorf(model.Conflict, "sessions on host %q need no approval: use muster ssh", host.Name)
 	}
@@ -61,7 +61,7 @@ func errSessionNeedsApproval(reason string) error {
 
 // CheckSession returns a Forbidden error if an actor may not continue a session on a host. That is the case once its
 // approval has ended, unless it needs none and a maintenance window is open.
-func CheckSession(r state.Reader, host *model.HostRow, actor model.JobActor) error {
+func CheckSession(r state.Reader, host *model.HostRow, actor model.Actor) error {
 	if isExempt(r, host, Person(r, actor)) {
 		return nil
 	}
@@ -79,7 +79,7 @@ func CheckSession(r state.Reader, host *model.HostRow, actor model.JobActor) err
 }
 
 // CheckNewSession is like CheckSession, and also applies the limits on numbers of hosts.
-func CheckNewSession(r state.Reader, host *model.HostRow, actor model.JobActor) error {
+func CheckNewSession(r state.Reader, host *model.HostRow, actor model.Actor) error {
 	person := Person(r, actor)
 	if err := CheckSession(r, host, actor); err != nil || isExempt(r, host, person) {
 		return err
@@ -133,7 +133,7 @@ func openSessions(r state.Reader, envID string) map[string][]string {
 
 // BeginSession passes a new session through the gates, in the transaction that stores it. It returns the errors of
 // CheckNewSession.
-func BeginSession(tx *state.Tx, host *model.HostRow, actor model.JobActor) error {
+func BeginSession(tx *state.Tx, host *model.HostRow, actor model.Actor) error {
 	person := Person(tx, actor)
 	if isExempt(tx, host, person) {
 		return nil
@@ -154,7 +154,7 @@ func BeginSession(tx *state.Tx, host *model.HostRow, actor model.JobActor) error
 
 // BeginConsole is like BeginSession, for a graphical console. If the host's environment has gates, the console counts
 // as open until EndConsole is called with the same ID, and the caller must close it within limit. Otherwise limit is 0.
-func BeginConsole(tx *state.Tx, host *model.HostRow, actor model.JobActor, id string) (limit time.Duration, err error) {
+func BeginConsole(tx *state.Tx, host *model.HostRow, actor model.Actor, id string) (limit time.Duration, err error) {
 	if err := BeginSession(tx, host, actor); err != nil || gatesOf(tx, host).IsZero() {
 		return 0, err
 	}
@@ -169,7 +169,7 @@ func BeginConsole(tx *state.Tx, host *model.HostRow, actor model.JobActor, id st
 }
 
 // EndConsole records that a console from BeginConsole is closed.
-func EndConsole(tx *state.Tx, envID string, actor model.JobActor, id string) error {
+func EndConsole(tx *state.Tx, envID string, actor model.Actor, id string) error {
 	use := useOf(tx, envID, Person(tx, actor))
 	if _, isOpen := use.Consoles[id]; !isOpen {
 		return nil

@@ -59,7 +59,7 @@ func comoditAction(name string) (action rollout.Action, verb string, err error) 
 // NotFound both if the host does not exist and if actor may not change it, so that the error does not reveal which
 // hosts exist.
 func (w World) runOnInput(
-	tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves,
+	tx *state.Tx, j *model.JobRow, actor model.Actor, waves model.Waves,
 ) (*model.RolloutRow, error) {
 	input, err := model.ParseJobInput(j.Document.Input)
 	if err != nil {

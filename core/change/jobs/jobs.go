@@ -33,10 +33,10 @@ func Doc(r state.Reader, j *model.JobRow) model.Job {
 	case last >= 0 && j.Unstarted[last].Time.Equal(j.LastRun):
 		doc.LastResult = j.Unstarted[last].State
 	// state.Committed makes these reads cause no conflicts if r is a transaction.
-	case j.PipelineRun != "":
-		doc.LastResult, _ = rollout.PipelineStateOf(state.Committed(r), j.OrgID, j.PipelineRun)
+	case j.StagedRun != "":
+		doc.LastResult, _ = rollout.StagedStateOf(state.Committed(r), j.OrgID, j.StagedRun)
 		if doc.LastResult == model.RolloutFailed {
-			doc.LastError = "run " + j.PipelineRun + " of its pipeline has failed"
+			doc.LastError = "run " + j.StagedRun + " of its pipeline has failed"
 		}
 	case j.Rollout != "":
 		doc.LastResult = rollout.StateOf(state.Committed(r), j.OrgID, j.Rollout)
@@ -56,7 +56,7 @@ func newJob(orgID string, doc model.Job) *model.JobRow {
 
 // Create creates a job. Call Check afterwards. It can return a NotFound error if the organization does not exist, an
 // Invalid error, or a Conflict error if the name is taken.
-func Create(tx *state.Tx, orgID string, doc model.Job, actor model.JobActor) (*model.JobRow, error) {
+func Create(tx *state.Tx, orgID string, doc model.Job, actor model.Actor) (*model.JobRow, error) {
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
 	}
@@ -87,7 +87,7 @@ func checkNotPast(tx *state.Tx, j *model.JobRow, wasDue time.Time) error {
 // putJob validates j, sets its actor (whose permissions it runs with) and next run, and writes it. oldName is the job's
 // name before this change, or "" for a new job. It returns an Invalid error for a bad job or an input (the path of the
 // job's target) in another organization, and a Conflict error if the name is taken.
-func putJob(tx *state.Tx, j *model.JobRow, actor model.JobActor, oldName string) error {
+func putJob(tx *state.Tx, j *model.JobRow, actor model.Actor, oldName string) error {
 	if err := j.Document.Validate(); err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func validateAction(doc *model.Job) error {
 // Update merges the JSON patch into a job on behalf of actor, and recomputes its next run. The caller must then call
 // Check, which decides whose permissions the job runs with. It returns a NotFound error if the job does not exist, and
 // otherwise the same errors as Create.
-func Update(tx *state.Tx, orgID, name string, patch []byte, actor model.JobActor) (*model.JobRow, error) {
+func Update(tx *state.Tx, orgID, name string, patch []byte, actor model.Actor) (*model.JobRow, error) {
 	stored, err := ByName(tx, orgID, name)
 	if err != nil {
 		return nil, err
@@ -143,7 +143,7 @@ func Update(tx *state.Tx, orgID, name string, patch []byte, actor model.JobActor
 }
 
 // Replace is like Update, but keeps nothing of the stored job's document.
-func Replace(tx *state.Tx, stored *model.JobRow, doc model.Job, actor model.JobActor) (*model.JobRow, error) {
+func Replace(tx *state.Tx, stored *model.JobRow, doc model.Job, actor model.Actor) (*model.JobRow, error) {
 	j, _ := state.Edit[model.JobRow](tx, stored.ID)
 	doc.Normalize()
 	if doc.Date != j.Document.Date {

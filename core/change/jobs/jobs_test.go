@@ -21,7 +21,7 @@ func TestJobsFollowRenamedApplications(t *testing.T) {
 	w.Do(func(tx *state.Tx) error {
 		for _, of := range []string{"web", "webby"} {
 			doc := model.Job{Name: of, Action: string(model.JobRunHandler), Input: host + of + "/handlers/conf changed"}
-			if _, err := jobs.Create(tx, w.Org, doc, model.JobActor{}); err != nil {
+			if _, err := jobs.Create(tx, w.Org, doc, model.Actor{}); err != nil {
 				return err
 			}
 		}
@@ -53,7 +53,7 @@ func TestJobRunsOnceWhenItIsDue(t *testing.T) {
 	}
 
 	w.Do(func(tx *state.Tx) error {
-		_, err := jobs.Create(tx, w.Org, doc, model.JobActor{Name: "ann"})
+		_, err := jobs.Create(tx, w.Org, doc, model.Actor{Name: "ann"})
 		return err
 	})
 
@@ -95,7 +95,7 @@ func TestJobWithADateThatHasPassedIsRefused(t *testing.T) {
 	}
 
 	w.Refused(model.Invalid, "is in the past", func(tx *state.Tx) error {
-		_, err := jobs.Create(tx, w.Org, doc, model.JobActor{})
+		_, err := jobs.Create(tx, w.Org, doc, model.Actor{})
 		return err
 	})
 }

@@ -15,7 +15,7 @@ import (
 // It returns a Conflict error while the job's previous run is still open, so that a new run cannot bypass whatever
 // stopped that one.
 func (w World) runProcedure(
-	tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves,
+	tx *state.Tx, j *model.JobRow, actor model.Actor, waves model.Waves,
 ) (*model.RolloutRow, model.Plan, error) {
 	if err := checkEnded(tx.Before(), j); err != nil {
 		return nil, model.Plan{}, err
@@ -35,13 +35,13 @@ func (w World) runProcedure(
 		req := rollout.RunRequest{Orchestration: orchestration, Author: actor, Waves: waves, Scheduled: true}
 		return w.Actions.StartRun(tx, req)
 	case waves != model.Waves{}:
-		return nil, model.Plan{}, rollout.ErrPipelineWaves()
+		return nil, model.Plan{}, rollout.ErrStagedWaves()
 	}
 
-	req := rollout.PipelineRequest{Pipeline: pipeline, Author: actor, Scheduled: true}
-	run, planned, err := w.Actions.StartPipeline(tx, req)
+	req := rollout.StagedRequest{Pipeline: pipeline, Author: actor, Scheduled: true}
+	run, planned, err := w.Actions.StartStages(tx, req)
 	if err == nil {
-		j.PipelineRun = run.ID
+		j.StagedRun = run.ID
 	}
 
 	return nil, planned, err
@@ -83,8 +83,8 @@ func (w World) checkProcedure(tx *state.Tx, j *model.JobRow) error {
 func checkEnded(r state.Reader, j *model.JobRow) error {
 	id := j.Rollout
 	current := rollout.StateOf(r, j.OrgID, id)
-	if runState, open := rollout.PipelineStateOf(r, j.OrgID, j.PipelineRun); open {
-		id = j.PipelineRun
+	if runState, open := rollout.StagedStateOf(r, j.OrgID, j.StagedRun); open {
+		id = j.StagedRun
 		current = runState
 	}
 

@@ -19,7 +19,7 @@ import (
 type World struct {
 	Actions rollout.World
 	// Compare compares the permissions of the user who edits a job with the permissions of the job's actor.
-	Compare func(r state.Reader, orgID string, editor, actor model.JobActor) Comparison
+	Compare func(r state.Reader, orgID string, editor, actor model.Actor) Comparison
 }
 
 // Comparison is the result of World.Compare.
@@ -115,7 +115,7 @@ func isMissed(j *model.JobRow, now time.Time) bool {
 
 // resultOf returns the result to record for a job that has just run without an error.
 func resultOf(j *model.JobRow) (result model.RolloutState, reason string) {
-	if j.Document.RunsProcedure() && j.Rollout == "" && j.PipelineRun == "" {
+	if j.Document.RunsProcedure() && j.Rollout == "" && j.StagedRun == "" {
 		return model.RolloutSkipped, "no host matched"
 	}
 
@@ -157,7 +157,7 @@ func reschedule(tx *state.Tx, j *model.JobRow, result model.RolloutState, reason
 //
 // It returns NotFound only if the job itself does not exist. Other errors are Forbidden, Conflict and Invalid.
 func Run(
-	tx *state.Tx, id string, actor model.JobActor, waves model.Waves, w World,
+	tx *state.Tx, id string, actor model.Actor, waves model.Waves, w World,
 ) (*model.RolloutRow, model.Plan, error) {
 	j, ok := state.Edit[model.JobRow](tx, id)
 	if !ok {
@@ -196,7 +196,7 @@ func isDue(j *model.JobRow, now time.Time) bool {
 // run performs a job's action on its target: an orchestration, a pipeline or a single host. It records the resulting
 // rollout in j, which the caller writes.
 func (w World) run(
-	tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves,
+	tx *state.Tx, j *model.JobRow, actor model.Actor, waves model.Waves,
 ) (ro *model.RolloutRow, planned model.Plan, err error) {
 	// Gates can make a run wait for approval. Tell them what the job does, so that an approval covers only that work, and
 	// who last edited the job, because that person must not approve it.
@@ -215,7 +215,7 @@ func (w World) run(
 	}
 
 	if model.JobAction(j.Document.Action) != model.JobRunPipeline {
-		j.PipelineRun = ""
+		j.StagedRun = ""
 	}
 
 	return ro, planned, err

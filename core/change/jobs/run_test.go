@@ -33,7 +33,7 @@ func (s site) create(fields string) coretest.Write {
 			return err
 		}
 
-		j, err := jobs.Create(tx, s.Org, doc, model.JobActor{Name: "ann"})
+		j, err := jobs.Create(tx, s.Org, doc, model.Actor{Name: "ann"})
 		if err != nil {
 			return err
 		}
@@ -44,7 +44,7 @@ func (s site) create(fields string) coretest.Write {
 
 func (s site) update(patch string) coretest.Write {
 	return func(tx *state.Tx) error {
-		return coretest.Err(jobs.Update(tx, s.Org, "j", []byte(patch), model.JobActor{Name: "ann"}))
+		return coretest.Err(jobs.Update(tx, s.Org, "j", []byte(patch), model.Actor{Name: "ann"}))
 	}
 }
 
@@ -56,7 +56,7 @@ func (s site) job() *model.JobRow {
 }
 
 func (s site) run(tx *state.Tx) error {
-	_, _, err := jobs.Run(tx, s.job().ID, model.JobActor{Name: "ann"}, model.Waves{}, s.world())
+	_, _, err := jobs.Run(tx, s.job().ID, model.Actor{Name: "ann"}, model.Waves{}, s.world())
 	return err
 }
 
@@ -150,12 +150,12 @@ func TestUpdateByAnotherActorDoesNotReachMoreHosts(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 2)
 	w := s.world()
-	w.Compare = func(state.Reader, string, model.JobActor, model.JobActor) jobs.Comparison {
+	w.Compare = func(state.Reader, string, model.Actor, model.Actor) jobs.Comparison {
 		return jobs.Comparison{MayTakeOver: true, Covers: true}
 	}
 	byAdmin := func(patch string) coretest.Write {
 		return func(tx *state.Tx) error {
-			j, err := jobs.Update(tx, s.Org, "j", []byte(patch), model.JobActor{Name: "admin"})
+			j, err := jobs.Update(tx, s.Org, "j", []byte(patch), model.Actor{Name: "admin"})
 			if err != nil {
 				return err
 			}

@@ -107,7 +107,7 @@ func dependentsByTable() map[string][]dependents {
 	add(false, (*model.DocumentHistory)(nil).Table(), &model.DocumentVersionRow{})
 	add(false, org, &model.MachineTimeline{}, &model.SiteRow{}, &model.HostSessionRow{}, &model.StoredRequestRow{})
 	add(false, org, &model.RevisionRow{}, &model.UnreleasedRow{}, &model.HostListRow{})
-	add(false, org, deferred, &model.RolloutRow{}, &model.PipelineRunRow{})
+	add(false, org, deferred, &model.RolloutRow{}, &model.StagedRunRow{})
 	add(false, (*model.RolloutRow)(nil).Table(), &model.ExecutionRow{}, &model.RolloutHostRow{})
 	add(true, deferred.Table(), &model.DeferredProgress{})
 	add(true, org, &model.DeferredCounter{}, &model.QuotaRow{}, &model.MailRow{}, &model.OrgKey{})

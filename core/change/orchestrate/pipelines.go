@@ -82,7 +82,7 @@ func stepRow(r state.Reader, orgID string, step model.Step) (row model.StepRow, 
 			"step %q names the orchestration %.80q, which does not exist: create it first", step.Name, step.Orchestration)
 	}
 
-	row.OrchestrationID = o.ID
+	row.WorkflowID = o.ID
 	row.Hostgroups, err = hostgroupIDs(r, orgID, "orderedHostGroups", step.Hostgroups)
 	return row, err
 }
@@ -133,8 +133,8 @@ func DeletePipeline(tx *state.Tx, orgID, id string) error {
 		return err
 	}
 
-	for _, run := range state.List[model.PipelineRunRow](tx, model.ActiveRolloutsOf(orgID)) {
-		if run.PipelineID == id {
+	for _, run := range state.List[model.StagedRunRow](tx, model.ActiveRolloutsOf(orgID)) {
+		if run.WorkflowID == id {
 			return model.Errorf(model.Conflict, "run %s of workflow %q is still open: let it end, or cancel it", run.ID, p.Name)
 		}
 	}

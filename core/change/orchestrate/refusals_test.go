@@ -247,13 +247,13 @@ func TestRefusals(t *testing.T) {
 		"key with an odd method": {model.Invalid, "TOKEN or BASIC_AUTH", func(tx *state.Tx) error {
 			_, err := account.CreateApplicationKey(tx, w.Org,
 				model.ApplicationKey{Name: "k", Method: "JWT", Group: "admin"},
-				model.JobActor{Name: "alice"})
+				model.Actor{Name: "alice"})
 			return err
 		}},
 		"key in no group": {model.Invalid, "use one of admin, users", func(tx *state.Tx) error {
 			_, err := account.CreateApplicationKey(tx, w.Org,
 				model.ApplicationKey{Name: "k", Method: "TOKEN", Group: "root"},
-				model.JobActor{Name: "alice"})
+				model.Actor{Name: "alice"})
 			return err
 		}},
 		"key that has expired": {
@@ -262,13 +262,13 @@ func TestRefusals(t *testing.T) {
 			func(tx *state.Tx) error {
 				_, err := account.CreateApplicationKey(tx, w.Org,
 					model.ApplicationKey{Name: "k", Method: "TOKEN", Group: "admin", ExpirationDate: "2001-01-01T00:00:00Z"},
-					model.JobActor{Name: "alice"})
+					model.Actor{Name: "alice"})
 				return err
 			},
 		},
 		"job of the past": {model.Invalid, "is in the past", func(tx *state.Tx) error {
 			_, err := jobs.Create(tx, w.Org, model.Job{Name: "j", Action: "X", Date: "2001-01-01T00:00:00Z"},
-				model.JobActor{Name: "alice"})
+				model.Actor{Name: "alice"})
 			return err
 		}},
 		"key with an odd time": {model.Invalid, "expirationDate", func(tx *state.Tx) error {
@@ -279,7 +279,7 @@ func TestRefusals(t *testing.T) {
 					Group:          "admin",
 					ExpirationDate: "9999-12-31T23:59:59.999-1200",
 				},
-				model.JobActor{Name: "alice"})
+				model.Actor{Name: "alice"})
 
 			return err
 		}},

@@ -125,8 +125,8 @@ func tables() []state.TableDef {
 		internal(sealed, onDisk(state.TableOptions[model.ExecutionRow]{
 			Sealed: func(_ state.Reader, e *model.ExecutionRow) string { return e.OrgID },
 		}, model.OpenExecutions)),
-		internal(sealed, onDisk(state.TableOptions[model.PipelineRunRow]{
-			Sealed: func(_ state.Reader, p *model.PipelineRunRow) string { return p.OrgID },
+		internal(sealed, onDisk(state.TableOptions[model.StagedRunRow]{
+			Sealed: func(_ state.Reader, p *model.StagedRunRow) string { return p.OrgID },
 		}, model.ActiveRollouts)),
 		internal(sealed, state.TableOptions[model.AppliedRow]{
 			Sealed: func(_ state.Reader, a *model.AppliedRow) string { return a.OrgID },

@@ -15,9 +15,9 @@ const notAppliedYet = "not applied yet on "
 
 // judgeOwnRollout judges a rollout or a workflow's run that the scope names. Its whole record counts.
 func (j *judge) judgeOwnRollout(id string) {
-	if run, ok := j.PipelineRun(id); ok {
-		hostsIn := func(want model.RolloutState) []model.RolloutHost { return j.PipelineHosts(run, want) }
-		j.judgeProgress(j.PipelineProgress(run), hostsIn, "muster rollout retry "+id)
+	if run, ok := j.StagedRun(id); ok {
+		hostsIn := func(want model.RolloutState) []model.RolloutHost { return j.StagedHosts(run, want) }
+		j.judgeProgress(j.StagedProgress(run), hostsIn, "muster rollout retry "+id)
 		return
 	}
 

@@ -20,7 +20,7 @@ func AwaitsRetry(r state.Reader, change *model.Change) bool {
 
 	// The run of a workflow has further steps, and only a person may continue it.
 	for _, key := range change.Rollouts() {
-		if ro, ok := state.Get[model.RolloutRow](r, key); ok && (ro.Outcome != "" || ro.Orchestration != nil) {
+		if ro, ok := state.Get[model.RolloutRow](r, key); ok && (ro.Outcome != "" || ro.Workflow != nil) {
 			return false
 		}
 	}

@@ -30,7 +30,7 @@ type World struct {
 	Grants access.Source
 	// Select returns the hosts of a selector that an actor may read, by name. If it is nil, no orchestration with a query
 	// runs.
-	Select func(r state.Reader, orgID string, actor model.JobActor, selector string) ([]*model.HostRow, error)
+	Select func(r state.Reader, orgID string, actor model.Actor, selector string) ([]*model.HostRow, error)
 	// OrderTTL is how long an agent has to start the order that its host's turn creates. The default is a day.
 	OrderTTL time.Duration
 }
@@ -122,7 +122,7 @@ func (w World) runAction(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mo
 		return nil, skip("the host was deleted")
 	}
 
-	if ro.Orchestration != nil { // only in dry runs: a real run starts its operations one at a time
+	if ro.Workflow != nil { // only in dry runs: a real run starts its operations one at a time
 		_, err := w.tryOperations(tx, ro, hostID)
 		return nil, err
 	}

@@ -64,7 +64,7 @@ func (w World) Digests(ctx context.Context, tx *state.Tx, ownRollout *model.Roll
 // of the pipeline runs that the dry run tx creates, and the revisions that it promotes or returns from.
 func Terms(tx *state.Tx) (terms []string) {
 	for _, ro := range state.Created[model.RolloutRow](tx) {
-		if run := ro.Orchestration; run != nil {
+		if run := ro.Workflow; run != nil {
 			terms = append(terms, run.ID+string(model.ToJSON(ro.Waves)))
 		}
 	}
@@ -78,9 +78,9 @@ func Terms(tx *state.Tx) (terms []string) {
 	}
 
 	slices.Sort(terms)
-	for _, run := range state.Created[model.PipelineRunRow](tx) {
+	for _, run := range state.Created[model.StagedRunRow](tx) {
 		for _, s := range run.Steps {
-			terms = append(terms, s.Stage, s.Name, s.Orchestration, s.WebhookID)
+			terms = append(terms, s.Stage, s.Name, s.Workflow, s.WebhookID)
 		}
 	}
 
@@ -183,16 +183,16 @@ func (w World) turnDigest(view *state.View, ro model.RolloutRow, hostID string) 
 		return ""
 	}
 
-	if ro.Orchestration != nil && ro.Orchestration.Triggered { // the write itself changes the host before its turn
+	if ro.Workflow != nil && ro.Workflow.Triggered { // the write itself changes the host before its turn
 		digest = ""
 	}
 
-	return state.Digest(model.ToJSON([]any{digest, ro.Action, commandsDigest(view, ro.Orchestration, hostID)}))[:32]
+	return state.Digest(model.ToJSON([]any{digest, ro.Action, commandsDigest(view, ro.Workflow, hostID)}))[:32]
 }
 
 // commandsDigest returns a digest of a run's operations, with a host's values substituted into the commands. Commands
 // create no tasks, so the digest of the host's changes does not cover them. It returns "" if run is nil.
-func commandsDigest(r state.Reader, run *model.OrchestrationRun, hostID string) string {
+func commandsDigest(r state.Reader, run *model.StepsRun, hostID string) string {
 	h, ok := state.Get[model.HostRow](r, hostID)
 	if run == nil || !ok {
 		return ""
@@ -233,7 +233,7 @@ func Bind(tx *state.Tx, key string, hosts orchestrate.Digests) (err error) {
 // it after the transaction was compared with its reviewed plan.
 func (w World) BindSteps(ctx context.Context, tx *state.Tx) error {
 	for _, ro := range state.Created[model.RolloutRow](tx) {
-		if ro.Orchestration == nil || (ro.Orchestration.Pipeline == "" && !ro.Orchestration.Triggered) {
+		if ro.Workflow == nil || (ro.Workflow.StagedRun == "" && !ro.Workflow.Triggered) {
 			continue
 		}
 

@@ -102,7 +102,7 @@ func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostR
 // MayCheck returns a Forbidden error unless the author of a health check may run commands on a host, and its machine
 // allows commands. It must be called for each host when the check runs, because links, deferred plans and corrections
 // can add hosts that were unknown when the check was requested.
-func (w World) MayCheck(r state.Reader, author model.JobActor, h *model.HostRow) error {
+func (w World) MayCheck(r state.Reader, author model.Actor, h *model.HostRow) error {
 	if !w.mayExecute(r, author, h) {
 		return model.Errorf(model.Forbidden, "%s may not run commands on the host", author.Name)
 	}

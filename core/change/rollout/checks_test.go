@@ -14,7 +14,7 @@ import (
 )
 
 func checked(soak string) model.Waves {
-	return model.Waves{Batch: "1", Check: "curl -fsS localhost", Soak: soak, Author: model.JobActor{Name: "ann"}}
+	return model.Waves{Batch: "1", Check: "curl -fsS localhost", Soak: soak, Author: model.Actor{Name: "ann"}}
 }
 
 // runCheck lets the site settle, expects that only this host has a check to run, and ends it with a failure or "".

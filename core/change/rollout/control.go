@@ -43,7 +43,7 @@ func load(r state.Reader, ro *model.RolloutRow) status {
 		action:     actionOf(ro),
 	}
 
-	s.allSkipped = ro.Orchestration != nil && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
+	s.allSkipped = ro.Workflow != nil && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
 		return row.State != model.RolloutSkipped || hadNothingToDo(ro, row)
 	})
 	if halt := ro.HaltIn(r.Epoch()); halt != ro.Halt && s.state().Open() {
@@ -194,7 +194,7 @@ func (s status) verbs(r state.Reader) []string {
 	add(VerbPause, current == model.RolloutRunning && s.Halt == "")
 	add(VerbResume, current.Open() && !canceling && (s.Halt != "" || s.isStalled(r)))
 	add(VerbCancel, current.Open() && !canceling && !s.isReleased())
-	isAbandoned := s.ReplacedBy != "" || canceling || (s.Orchestration != nil && s.Outcome != "")
+	isAbandoned := s.ReplacedBy != "" || canceling || (s.Workflow != nil && s.Outcome != "")
 	add(VerbRetry, s.hasRetriable(r) && current != model.RolloutPaused && !isAbandoned)
 	add(VerbRevert, s.ReplacedBy == "" && (s.Edit != nil || s.action.reversible))
 	return verbs
@@ -343,16 +343,16 @@ func (s status) requestRetry(tx *state.Tx, ro *model.RolloutRow, hostID string) 
 	s.RolloutRow = ro
 
 	// The remaining hosts follow once the retried ones have succeeded.
-	ro.Continues = ro.Halt == model.RolloutStopped && ro.InWaves() && ro.Orchestration == nil
-	if ro.Orchestration != nil {
+	ro.Continues = ro.Halt == model.RolloutStopped && ro.InWaves() && ro.Workflow == nil
+	if ro.Workflow != nil {
 		ro.Halt = ""
 		ro.Reason = ""
 
 		// The gates must also count the hosts that run commands on behalf of others.
-		gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
+		gate.Declare(tx, ro.Workflow.OtherHosts(), nil)
 	}
 
-	if ro.Continues || ro.Orchestration != nil {
+	if ro.Continues || ro.Workflow != nil {
 		if err := s.declareRemainingHosts(tx); err != nil {
 			return err
 		}

@@ -66,7 +66,7 @@ func (v Viewer) revisionIndex() *revision.Index {
 // Get returns a rollout. It returns a NotFound error if there is none, or if the caller may see none of its hosts.
 // For the ID of a run with stages, it returns the rollout of the current stage.
 func (v Viewer) Get(id string) (*model.RolloutRow, error) {
-	if run, ok := v.PipelineRun(id); ok {
+	if run, ok := v.StagedRun(id); ok {
 		id = currentRollout(run)
 	}
 
@@ -176,7 +176,7 @@ func (v Viewer) may(s status, verb string) bool {
 		return isAllowed(s.Cause.EnvID, s.Cause.HostID) && (s.Edit == nil || v.mayEdit(s.Edit))
 	}
 
-	if s.Orchestration != nil && verb != VerbPause && verb != VerbCancel && !v.mayContinue(s) {
+	if s.Workflow != nil && verb != VerbPause && verb != VerbCancel && !v.mayContinue(s) {
 		return false
 	}
 
@@ -238,8 +238,8 @@ func (v Viewer) describe(all, visible status) model.Rollout {
 		doc.Selector = visible.Selector
 	}
 
-	if visible.Orchestration != nil {
-		doc.Workflow = visible.Orchestration.Name
+	if visible.Workflow != nil {
+		doc.Workflow = visible.Workflow.Name
 	}
 
 	if visible.Reverts {
@@ -325,7 +325,7 @@ func (v Viewer) overwriterOf(row *model.RevisionRow) string {
 // openReason returns why an open rollout in the state current is not making normal progress, or "" if it is.
 func (v Viewer) openReason(all, s status, current model.RolloutState) string {
 	switch {
-	case s.Orchestration != nil && s.Outcome != "":
+	case s.Workflow != nil && s.Outcome != "":
 		return "canceled: steps that have started finish first"
 	case s.Halt == "" && runWaitReason(s.RolloutRow) != "":
 		return runWaitReason(s.RolloutRow)

@@ -116,7 +116,7 @@ func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 	return state.Put(tx, row)
 }
 
-func (w World) mayExecute(r state.Reader, author model.JobActor, h *model.HostRow) bool {
+func (w World) mayExecute(r state.Reader, author model.Actor, h *model.HostRow) bool {
 	return w.May(r, author, h, model.PermShell)
 }
 

@@ -106,7 +106,7 @@ func (p pacer) take(row *model.RolloutHostRow) bool {
 // behalf of others, or "". Such a host does not count toward a cap, because that could leave no room for the hosts that
 // it serves.
 func (p pacer) otherHostWaitReason() string {
-	for _, id := range p.ro.Orchestration.OtherHosts() {
+	for _, id := range p.ro.Workflow.OtherHosts() {
 		h, ok := state.Get[model.HostRow](p.r, id)
 		if !ok {
 			continue
@@ -147,7 +147,7 @@ func (s status) hasLostApprover(r state.Reader) bool {
 	}
 
 	permission := s.permissionTo(VerbResume)
-	grants := access.GrantsOf(r, model.JobActor{UserID: s.Clearance.Approver}, s.OrgID)
+	grants := access.GrantsOf(r, model.Actor{UserID: s.Clearance.Approver}, s.OrgID)
 	if s.Unreleased && !grants.Anywhere().Has(permission) {
 		return true
 	}
@@ -174,7 +174,7 @@ func (s status) declareRemainingHosts(tx *state.Tx, unlisted ...string) error {
 	}
 
 	if len(ids) > 0 {
-		gate.Declare(tx, append(ids, s.Orchestration.OtherHosts()...), nil)
+		gate.Declare(tx, append(ids, s.Workflow.OtherHosts()...), nil)
 	}
 
 	return err
@@ -220,7 +220,7 @@ func (w World) runCheckedAction(tx *state.Tx, ro *model.RolloutRow, hostID strin
 
 	// An approval adds what the author of a proposal lacks, but does not replace an author who has left.
 	if approver := ro.Clearance.Approver; approver != "" && grants.Anywhere().Has(model.PermEdit) {
-		grants = grants.Union(w.Grants.Get(tx, model.JobActor{UserID: approver}, ro.OrgID))
+		grants = grants.Union(w.Grants.Get(tx, model.Actor{UserID: approver}, ro.OrgID))
 	}
 
 	permission := cmp.Or(actionOf(ro).Permission, model.PermEdit) // a revert has no definition

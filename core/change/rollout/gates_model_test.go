@@ -105,7 +105,7 @@ func (f *fleet) approve(move) error {
 
 // throughGates returns a write that passes the gates, as in the API.
 func (f *fleet) throughGates(write coretest.Write) coretest.Write {
-	req := gate.Request{OrgID: f.Org, Actor: model.JobActor{UserID: "ann"}}
+	req := gate.Request{OrgID: f.Org, Actor: model.Actor{UserID: "ann"}}
 	if f.gating.approved {
 		req.ApproverID = "bob"
 	}

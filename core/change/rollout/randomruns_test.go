@@ -79,7 +79,7 @@ func (f *fleet) startRun(m move) error {
 // restartRun continues the newest run, with or without its failed hosts.
 func (f *fleet) restartRun(m move) error {
 	for _, id := range slices.Backward(f.rollouts) {
-		if ro := f.Rollout(id); ro.Orchestration != nil {
+		if ro := f.Rollout(id); ro.Workflow != nil {
 			verb := map[bool]string{false: rollout.VerbRestart, true: rollout.VerbSkip}[m.broken]
 			accepted, err := f.try(verb+" "+f.nameOf(id), func(tx *state.Tx) error {
 				_, err := rollout.ControlRun(tx, ro, verb)

@@ -66,7 +66,7 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store delivery.Store) (deleted 
 		orgRange := model.ObjectsOf(orgID)
 		isDue := hasDue && !view.Now().Before(orgDue)
 		hasChanged := state.RangeChanged[model.RolloutRow](changed, orgRange) ||
-			state.RangeChanged[model.PipelineRunRow](changed, orgRange) ||
+			state.RangeChanged[model.StagedRunRow](changed, orgRange) ||
 			state.RangeChanged[model.RevisionRow](changed, orgRange)
 		keep := maxRollouts
 		if size := state.StoredBytes(view, orgID); c.hasRoom(view, changed, orgID, size) {
@@ -132,7 +132,7 @@ func (c *Cleaner) trimmedLimit(view *state.View, orgID string) int {
 func deleteOldOf(
 	ctx context.Context, store delivery.Store, view *state.View, orgID string, maxRevisions int,
 ) (deleted int, due time.Time, err error) {
-	if due, err = deleteOldPipelineRuns(ctx, store, view, orgID); err != nil {
+	if due, err = deleteOldStagedRuns(ctx, store, view, orgID); err != nil {
 		return 0, due, err
 	}
 
@@ -141,7 +141,7 @@ func deleteOldOf(
 		return 0, due, err
 	}
 
-	pipelineSteps := openPipelineSteps(view, orgID)
+	stageRollouts := openStageRollouts(view, orgID)
 	for ro := range newest(view, orgID, "") {
 		if !limits.isExpired(ro) {
 			continue
@@ -151,7 +151,7 @@ func deleteOldOf(
 		// its unreleased revisions.
 		_, isUnreleased := state.Get[model.UnreleasedRow](view, ro.Key())
 		successor, replaced := state.Get[model.RolloutRow](view, model.RolloutKey(orgID, ro.ReplacedBy))
-		isNeeded := pipelineSteps[ro.ID] || isUnreleased || (replaced && successor.Active)
+		isNeeded := stageRollouts[ro.ID] || isUnreleased || (replaced && successor.Active)
 		if isNeeded || load(view, ro).state().Open() {
 			limits.checkAgainAt(view.Now())
 			continue
@@ -197,11 +197,11 @@ func (r *retention) isExpired(ro *model.RolloutRow) bool {
 	return false
 }
 
-// openPipelineSteps returns the IDs of the rollouts that belong to open pipeline runs, which may still restart or skip
+// openStageRollouts returns the IDs of the rollouts that belong to open pipeline runs, which may still restart or skip
 // them.
-func openPipelineSteps(r state.Reader, orgID string) map[string]bool {
+func openStageRollouts(r state.Reader, orgID string) map[string]bool {
 	ids := map[string]bool{}
-	for _, run := range state.List[model.PipelineRunRow](r, model.ActiveRolloutsOf(orgID)) {
+	for _, run := range state.List[model.StagedRunRow](r, model.ActiveRolloutsOf(orgID)) {
 		for _, step := range run.Steps {
 			ids[step.Rollout] = true
 		}

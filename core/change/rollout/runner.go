@@ -157,7 +157,7 @@ func (u Runner) stepOrganization(ctx context.Context, view *state.View, orgID st
 	var uncertain []*model.RolloutRow // their commits returned an error, but may still have started a wave
 	for _, ro := range slices.Backward(active) {
 		mustWaitFor := func(other *model.RolloutRow) bool {
-			return ro.Halt == "" && ro.Unlisted == 0 && sameOrchestration(ro, other)
+			return ro.Halt == "" && ro.Unlisted == 0 && sameWorkflow(ro, other)
 		}
 		if slices.ContainsFunc(uncertain, mustWaitFor) {
 			continue

@@ -23,7 +23,7 @@ const (
 )
 
 // isScheduled reports whether a schedule has started the rollout.
-func (s status) isScheduled() bool { return s.Orchestration != nil && s.Orchestration.Scheduled }
+func (s status) isScheduled() bool { return s.Workflow != nil && s.Workflow.Scheduled }
 
 // isOutOfReach reports whether a host can't continue until it reconnects or a person acts.
 func (s status) isOutOfReach(r state.Reader, row *model.RolloutHostRow) bool {
@@ -68,7 +68,7 @@ func (w World) nextScheduled(r state.Reader, s status) step {
 			return nil
 		}
 
-		return notify.Problem(tx, ro.OrgID, "workflow "+ro.Orchestration.Name,
+		return notify.Problem(tx, ro.OrgID, "workflow "+ro.Workflow.Name,
 			ro.Title+" has skipped hosts that are offline or paused: see muster rollout show "+ro.ID)
 	}
 

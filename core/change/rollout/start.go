@@ -345,7 +345,7 @@ func (w World) preview(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRo
 
 // checkApplies returns a skip if a rollout's action doesn't apply to a host. It renders nothing.
 func (w World) checkApplies(tx *state.Tx, ro *model.RolloutRow, host *model.HostRow) error {
-	if ro.Orchestration != nil {
+	if ro.Workflow != nil {
 		_, err := enrolledHost(tx, ro.OrgID, host.ID)
 		return err
 	}

@@ -24,7 +24,7 @@ type trigger struct {
 // write is the request's own rollout, or nil. The runs wait until it has succeeded. Trigger returns any error from
 // StartRun.
 func (w World) Trigger(
-	tx *state.Tx, orgID string, write *model.RolloutRow, author model.JobActor,
+	tx *state.Tx, orgID string, write *model.RolloutRow, author model.Actor,
 ) (runs []*model.RolloutRow, err error) {
 	r := tx.Untracked()
 	triggers := changedSettings(tx, write)
@@ -74,7 +74,7 @@ func absorbWaitingRuns(
 	tx *state.Tx, orch *model.OrchestrationRow, write *model.RolloutRow, hosts []*model.HostRow,
 ) ([]*model.HostRow, error) {
 	for _, waiting := range state.List[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(orch.OrgID)) {
-		run := waiting.Orchestration
+		run := waiting.Workflow
 		if write == nil || run == nil || run.ID != orch.ID || waiting.Outcome != "" {
 			continue
 		}
@@ -115,7 +115,7 @@ func TriggeredOperations(tx *state.Tx) []model.PlanOperations {
 // Impact predicts which orchestrations a change of the setting key at owner would trigger, with their operations and
 // hosts. It lists only the hosts that the actor may change, and omits an orchestration that has none. The result is not
 // nil.
-func (w World) Impact(r state.Reader, owner model.Owner, key string, actor model.JobActor) []model.OrchestrationImpact {
+func (w World) Impact(r state.Reader, owner model.Owner, key string, actor model.Actor) []model.OrchestrationImpact {
 	all := []model.OrchestrationImpact{}
 	for _, orch := range triggerable(r, owner.OrgID) {
 		impact := model.OrchestrationImpact{Orchestration: model.ImpactedOrchestration{Name: orch.Name}}
@@ -155,7 +155,7 @@ func triggerable(r state.Reader, orgID string) []*model.OrchestrationRow {
 }
 
 func (w World) triggeredHosts(
-	r state.Reader, o *model.OrchestrationRow, all []trigger, actor model.JobActor,
+	r state.Reader, o *model.OrchestrationRow, all []trigger, actor model.Actor,
 ) ([]*model.HostRow, error) {
 	own := slices.DeleteFunc(slices.Clone(all), func(t trigger) bool { return !o.TriggeredBy(t.key) })
 	if len(own) == 0 {

@@ -20,8 +20,8 @@ import (
 // selectedHost returns the row of the host at a position in the selection of an action.
 func selectedHost(ro *model.RolloutRow, h *model.HostRow, position int) *model.RolloutHostRow {
 	row := delivery.NewRolloutHost(ro, h)
-	if ro.Orchestration != nil {
-		row.Turn = &model.Turn{Position: position, Left: len(ro.Orchestration.Operations)}
+	if ro.Workflow != nil {
+		row.Turn = &model.Turn{Position: position, Left: len(ro.Workflow.Operations)}
 	}
 
 	return row
@@ -58,7 +58,7 @@ func hadNothingToDo(ro *model.RolloutRow, row *model.RolloutHostRow) bool {
 }
 
 func hasBuiltInAction(ro *model.RolloutRow) bool {
-	return slices.ContainsFunc(ro.Orchestration.Operations, func(op model.RunOperation) bool { return op.Action != "" })
+	return slices.ContainsFunc(ro.Workflow.Operations, func(op model.RunOperation) bool { return op.Action != "" })
 }
 
 // isAtPowerOperation reports whether the operation that a host is working on, or would start with, changes its power.
@@ -68,7 +68,7 @@ func isAtPowerOperation(ro *model.RolloutRow, row *model.RolloutHostRow) bool {
 		return false
 	}
 
-	return ro.Orchestration.Operations[max(len(row.Turn.Begun)-1, 0)].Action == model.OperationPower
+	return ro.Workflow.Operations[max(len(row.Turn.Begun)-1, 0)].Action == model.OperationPower
 }
 
 // nextOperation decides the next step of an orchestration run. It returns false if there is nothing specific to
@@ -81,9 +81,9 @@ func (w World) nextOperation(r state.Reader, s status) (step, bool) {
 		return step{rollout: &ro, rows: due, each: cancelTurn}, len(due) > 0
 	case ro.Halt == model.RolloutPaused:
 		return step{}, false
-	case ro.Orchestration.Pipeline != "":
+	case ro.Workflow.StagedRun != "":
 		return step{}, true
-	case ro.Orchestration.After != "":
+	case ro.Workflow.After != "":
 		return afterTrigger(r, ro), true
 	}
 
@@ -102,9 +102,9 @@ func cancelTurn(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) er
 // was replaced, and is canceled if it ended in another way.
 func afterTrigger(r state.Reader, ro model.RolloutRow) step {
 	// Modify a copy, because the stored row is shared. Clearing After ends the wait.
-	run := *ro.Orchestration
+	run := *ro.Workflow
 	id := run.After
-	ro.Orchestration = &run
+	ro.Workflow = &run
 	run.After = ""
 	write, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, id))
 	if !ok {
@@ -130,9 +130,9 @@ func afterTrigger(r state.Reader, ro model.RolloutRow) step {
 
 // runWaitReason returns why no host of an orchestration has begun yet, or "".
 func runWaitReason(ro *model.RolloutRow) string {
-	switch run := ro.Orchestration; {
+	switch run := ro.Workflow; {
 	case run == nil:
-	case run.Pipeline != "":
+	case run.StagedRun != "":
 		return "it waits for the earlier stages of its workflow"
 	case run.After != "":
 		return "it waits for rollout " + run.After + " of the setting that triggers it"
@@ -144,7 +144,7 @@ func runWaitReason(ro *model.RolloutRow) string {
 // operationWaitReason returns why the next operation of a host cannot begin, or "". Only a command has to wait here,
 // because a change for a paused host waits in its queue.
 func operationWaitReason(r state.Reader, ro *model.RolloutRow, row *model.RolloutHostRow) string {
-	op := ro.Orchestration.Operations[len(row.Turn.Begun)]
+	op := ro.Workflow.Operations[len(row.Turn.Begun)]
 	if h, ok := state.Get[model.HostRow](r, cmp.Or(op.HostID, row.HostID)); ok && op.Executes() && h.Pause != nil {
 		return "the host of its next step is paused until " + model.FormatTime(h.Pause.Until)
 	}
@@ -168,7 +168,7 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 
 		row.Started = tx.Now()
 		if ro.Clearance.Approved { // the approval covers these commands, and operate fails if they change
-			turn.Commands = commandsDigest(tx.Untracked(), ro.Orchestration, row.HostID)
+			turn.Commands = commandsDigest(tx.Untracked(), ro.Workflow, row.HostID)
 		}
 	}
 
@@ -189,7 +189,7 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 	}
 
 	// If a later operation is bound to fail, fail now, before an earlier one takes the host out of service.
-	for i, op := range ro.Orchestration.Operations[len(turn.Begun):] {
+	for i, op := range ro.Workflow.Operations[len(turn.Begun):] {
 		if _, _, err := w.prepare(tx.Untracked(), ro, op, row.HostID); err != nil {
 			return agents.EndRolloutHost(tx, row, model.RolloutFailed,
 				fmt.Sprintf("step %d cannot run: %s", len(turn.Begun)+i+1, err))
@@ -211,13 +211,13 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 
 		// Commands can contain the host's name, environment and labels. If the run was approved, they must still be the
 		// commands that the approver saw.
-		if turn.Commands != "" && turn.Commands != commandsDigest(tx.Untracked(), ro.Orchestration, row.HostID) {
+		if turn.Commands != "" && turn.Commands != commandsDigest(tx.Untracked(), ro.Workflow, row.HostID) {
 			return agents.EndRolloutHost(tx, row, model.RolloutFailed,
 				"its name, environment or labels make other commands than were approved: restore them and continue, "+
 					"or start a new run")
 		}
 
-		op := ro.Orchestration.Operations[len(turn.Begun)]
+		op := ro.Workflow.Operations[len(turn.Begun)]
 		turn.Begun = append(turn.Begun, model.OperationResult{State: model.RolloutRunning, Started: tx.Now()})
 		turn.Left--
 		err := w.beginOperation(tx, ro, row, op)
@@ -318,7 +318,7 @@ func (w World) prepare(
 		return action, nil, model.Errorf(model.Invalid, "host %s: %s", op.Host, err.Error())
 	}
 
-	author := ro.Orchestration.Author
+	author := ro.Workflow.Author
 	switch {
 	case !w.May(r, author, host, model.PermOperate):
 		return action, nil, model.Errorf(model.Forbidden, "%s may no longer change the host", author.Name)
@@ -337,7 +337,7 @@ func (w World) prepare(
 }
 
 // May reports whether an actor currently has a permission on a host.
-func (w World) May(r state.Reader, actor model.JobActor, h *model.HostRow, permission model.Permission) bool {
+func (w World) May(r state.Reader, actor model.Actor, h *model.HostRow, permission model.Permission) bool {
 	return w.Grants.Get(r, actor, h.OrgID).OnHost(h).Has(permission)
 }
 
@@ -408,8 +408,8 @@ func (w World) runOperation(
 	// Run the operation as if it were the rollout's only action.
 	single := *ro
 	single.Action = &a
-	single.Orchestration = nil
-	single.Author = ro.Orchestration.Author
+	single.Workflow = nil
+	single.Author = ro.Workflow.Author
 	if tx.IsDryRun() {
 		_, err = w.runAction(tx, &single, hostID)
 	} else {
@@ -435,7 +435,7 @@ func (w World) tryOperations(
 
 	var skipped []error
 	isPowering := false
-	for i, op := range ro.Orchestration.Operations {
+	for i, op := range ro.Workflow.Operations {
 		// A dry run has no driver, so the machine never reaches the state that a second power operation starts from.
 		var action model.HostAction
 		var err error

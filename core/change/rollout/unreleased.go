@@ -60,7 +60,7 @@ func (w World) ownerReason(r state.Reader, s status) string {
 	}
 
 	if approver := s.Clearance.Approver; approver != "" {
-		grants = grants.Union(w.Grants.Get(r, model.JobActor{UserID: approver}, s.OrgID))
+		grants = grants.Union(w.Grants.Get(r, model.Actor{UserID: approver}, s.OrgID))
 	}
 
 	if grants.Everywhere().Has(model.PermDeploy) {

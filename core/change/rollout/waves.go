@@ -75,7 +75,7 @@ func (w World) nextWork(r state.Reader, s status) step {
 	}
 
 	// A step stores its rollout and calls its each function for its rows. The zero step means to wait.
-	if ro.Orchestration != nil {
+	if ro.Workflow != nil {
 		if next, decided := w.nextOperation(r, s); decided {
 			return next
 		}
@@ -235,7 +235,7 @@ func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
 // of the next wave's hosts. Such runs take turns, so that their batch sizes do not add up. Other environments don't
 // count, or a run that never ends in Dev would block the runs in Prod.
 func (s status) hasBusySibling(r state.Reader, wave []*model.RolloutHostRow) bool {
-	if s.Orchestration == nil {
+	if s.Workflow == nil {
 		return false
 	}
 
@@ -247,7 +247,7 @@ func (s status) hasBusySibling(r state.Reader, wave []*model.RolloutHostRow) boo
 	isInTheWay := func(row *model.RolloutHostRow) bool { return environments[row.EnvID] }
 	return slices.ContainsFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(s.OrgID)),
 		func(ro *model.RolloutRow) bool {
-			isSibling := ro.ID != s.ID && ro.Wave > 0 && sameOrchestration(s.RolloutRow, ro)
+			isSibling := ro.ID != s.ID && ro.Wave > 0 && sameWorkflow(s.RolloutRow, ro)
 			return isSibling && slices.ContainsFunc(load(r, ro).in(model.RolloutRunning), isInTheWay)
 		})
 }

@@ -10,9 +10,9 @@ import (
 
 // WorkflowRuns returns up to limit runs of an orchestration or a pipeline without their hosts and stages, newest first.
 func (v Viewer) WorkflowRuns(id string, limit int) (docs []model.WorkflowRun) {
-	pipelineRuns := newestRunsFirst(state.List[model.PipelineRunRow](v.State, model.RunsOf(id)))
-	for _, run := range pipelineRuns[:min(len(pipelineRuns), limit)] {
-		docs = append(docs, summaryOf(v.PipelineRollout(run)))
+	stagedRuns := newestRunsFirst(state.List[model.StagedRunRow](v.State, model.RunsOf(id)))
+	for _, run := range stagedRuns[:min(len(stagedRuns), limit)] {
+		docs = append(docs, summaryOf(v.StagedRollout(run)))
 	}
 
 	for _, ro := range newestFirst(state.List[model.RolloutRow](v.State, model.RunsOf(id))) {
@@ -32,8 +32,8 @@ func (v Viewer) WorkflowRuns(id string, limit int) (docs []model.WorkflowRun) {
 // WorkflowRun returns the pipeline run or the rollout with an ID as a run of a workflow, with the steps of each host.
 // It can fail with a NotFound error.
 func (v Viewer) WorkflowRun(id string) (model.WorkflowRun, error) {
-	if run, ok := v.PipelineRun(id); ok {
-		doc := summaryOf(v.PipelineRollout(run))
+	if run, ok := v.StagedRun(id); ok {
+		doc := summaryOf(v.StagedRollout(run))
 		for _, step := range run.Steps {
 			doc.Stages = append(doc.Stages, v.stageRun(run, step))
 		}
@@ -49,17 +49,17 @@ func (v Viewer) WorkflowRun(id string) (model.WorkflowRun, error) {
 	all := v.load(ro)
 	visible, _ := v.visible(all)
 	doc := v.runSummary(all, visible)
-	if ro.Orchestration != nil {
+	if ro.Workflow != nil {
 		doc.Hosts = v.context(all, visible, true).HostQueues
 	}
 
 	return doc, nil
 }
 
-func (v Viewer) stageRun(run *model.PipelineRunRow, step model.RunStep) model.WorkflowStageRun {
+func (v Viewer) stageRun(run *model.StagedRunRow, step model.RunStep) model.WorkflowStageRun {
 	doc := model.WorkflowStageRun{
 		Name:     step.Title(),
-		Workflow: step.Orchestration,
+		Workflow: step.Workflow,
 		Webhook:  step.Webhook,
 		Rollout:  step.Rollout,
 		Progress: v.stepContext(run, step).Progress,
@@ -78,7 +78,7 @@ func (v Viewer) stageRun(run *model.PipelineRunRow, step model.RunStep) model.Wo
 func (v Viewer) runSummary(all, visible status) model.WorkflowRun {
 	doc := summaryOf(v.describe(all, visible))
 	doc.State = all.runState()
-	if all.Orchestration != nil {
+	if all.Workflow != nil {
 		doc.Actions = rolloutVerbs(slices.DeleteFunc(all.runVerbs(v.State), func(verb string) bool {
 			return !v.may(all, verb)
 		}))
@@ -110,15 +110,15 @@ func rolloutVerbs(verbs []string) []string {
 	return verbs
 }
 
-// PipelineRun returns the run of a pipeline with an ID, or false if there is none that the caller may see.
-func (v Viewer) PipelineRun(id string) (*model.PipelineRunRow, bool) {
-	run, ok := state.Get[model.PipelineRunRow](v.State, model.RolloutKey(v.OrgID, id))
+// StagedRun returns the run of a pipeline with an ID, or false if there is none that the caller may see.
+func (v Viewer) StagedRun(id string) (*model.StagedRunRow, bool) {
+	run, ok := state.Get[model.StagedRunRow](v.State, model.RolloutKey(v.OrgID, id))
 	return run, ok && v.mayRead("", "")
 }
 
 // currentRollout returns the ID of the rollout of the last orchestration that a pipeline run has reached, or else of
 // its first one.
-func currentRollout(run *model.PipelineRunRow) (id string) {
+func currentRollout(run *model.StagedRunRow) (id string) {
 	for i, step := range run.Steps {
 		if step.Rollout != "" && (i <= run.At || id == "") {
 			id = step.Rollout
@@ -128,9 +128,9 @@ func currentRollout(run *model.PipelineRunRow) (id string) {
 	return id
 }
 
-// PipelineRollout describes a run of a pipeline as one rollout with the hosts of all its steps, so that users can
+// StagedRollout describes a run of a pipeline as one rollout with the hosts of all its steps, so that users can
 // control every run in the same way.
-func (v Viewer) PipelineRollout(run *model.PipelineRunRow) model.Rollout {
+func (v Viewer) StagedRollout(run *model.StagedRunRow) model.Rollout {
 	context := v.PipelineContext(run)
 	doc := model.Rollout{
 		ID:          run.ID,
@@ -158,8 +158,8 @@ func (v Viewer) PipelineRollout(run *model.PipelineRunRow) model.Rollout {
 	return doc
 }
 
-// PipelineHosts is like Hosts for a run of a pipeline. A host is listed once for each of its stages.
-func (v Viewer) PipelineHosts(run *model.PipelineRunRow, want model.RolloutState) (hosts []model.RolloutHost) {
+// StagedHosts is like Hosts for a run of a pipeline. A host is listed once for each of its stages.
+func (v Viewer) StagedHosts(run *model.StagedRunRow, want model.RolloutState) (hosts []model.RolloutHost) {
 	for _, ro := range v.stageRollouts(run) {
 		hosts = append(hosts, v.Hosts(ro, want)...)
 	}
@@ -168,7 +168,7 @@ func (v Viewer) PipelineHosts(run *model.PipelineRunRow, want model.RolloutState
 }
 
 // stageRollouts returns the rollouts of a pipeline's run. It omits webhooks, and stages whose hosts are hidden.
-func (v Viewer) stageRollouts(run *model.PipelineRunRow) (rollouts []*model.RolloutRow) {
+func (v Viewer) stageRollouts(run *model.StagedRunRow) (rollouts []*model.RolloutRow) {
 	for _, step := range run.Steps {
 		if ro, err := v.Get(step.Rollout); err == nil {
 			rollouts = append(rollouts, ro)
@@ -178,9 +178,9 @@ func (v Viewer) stageRollouts(run *model.PipelineRunRow) (rollouts []*model.Roll
 	return rollouts
 }
 
-// PipelineProgress is like Progress for a run of a pipeline. Its failures and waiting hosts belong to the current
+// StagedProgress is like Progress for a run of a pipeline. Its failures and waiting hosts belong to the current
 // stage.
-func (v Viewer) PipelineProgress(run *model.PipelineRunRow) model.RolloutProgress {
+func (v Viewer) StagedProgress(run *model.StagedRunRow) model.RolloutProgress {
 	var out model.RolloutProgress
 	if ro, err := v.Get(currentRollout(run)); err == nil {
 		out = v.Progress(ro)
@@ -192,7 +192,7 @@ func (v Viewer) PipelineProgress(run *model.PipelineRunRow) model.RolloutProgres
 		out.Missed = append(out.Missed, v.missed(visible)...)
 	}
 
-	out.Rollout = v.PipelineRollout(run)
+	out.Rollout = v.StagedRollout(run)
 	out.Failed = out.Counts.Failed
 	out.Pending = out.Counts.Pending + out.Counts.Running
 	out.Processed = out.Hosts - out.Pending

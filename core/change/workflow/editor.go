@@ -18,7 +18,7 @@ const triggerHandler = "on"
 // Editor creates and updates workflows for one caller. It writes only the rows whose part of the workflow changes, so
 // the permissions that depend on written rows apply as they do on ComodIT's routes.
 type Editor struct {
-	Actor model.JobActor
+	Actor model.Actor
 	Jobs  jobs.World
 
 	// An update by an administrator or by a site takes over a schedule that has stopped because of its owner.

@@ -18,7 +18,7 @@ func History(v rollout.Viewer, w Rows, limit int) []model.WorkflowRun {
 
 	// A job remembers only the run that it has started last.
 	if w.isOnlyJob() {
-		if run, err := v.WorkflowRun(cmp.Or(w.Job.PipelineRun, w.Job.Rollout)); err == nil {
+		if run, err := v.WorkflowRun(cmp.Or(w.Job.StagedRun, w.Job.Rollout)); err == nil {
 			run.Hosts = nil
 			run.Stages = nil
 			runs = append(runs, run)
@@ -49,8 +49,8 @@ func GetRun(v rollout.Viewer, w Rows, id string) (model.WorkflowRun, error) {
 	case w.Orchestration != nil:
 		_, err = v.GetRun(w.Orchestration.ID, id)
 	case w.Pipeline != nil:
-		_, err = v.GetPipelineRun(w.Pipeline.ID, id)
-	case w.Job == nil || id != cmp.Or(w.Job.PipelineRun, w.Job.Rollout):
+		_, err = v.GetStagedRun(w.Pipeline.ID, id)
+	case w.Job == nil || id != cmp.Or(w.Job.StagedRun, w.Job.Rollout):
 		err = rollout.ErrNoRun()
 	}
 

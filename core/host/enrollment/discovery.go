@@ -204,7 +204,7 @@ func SetDiscoveryObserves(tx *state.Tx, envID string, observe bool) error {
 
 // SetDiscoveryOwner records in whose name an environment accepts machines automatically. It does nothing if the
 // environment has no such rules.
-func SetDiscoveryOwner(tx *state.Tx, envID string, owner model.JobActor) error {
+func SetDiscoveryOwner(tx *state.Tx, envID string, owner model.Actor) error {
 	discovery, ok := state.Edit[model.DiscoveryRow](tx, envID)
 	if !ok || len(discovery.AutoAccept) == 0 {
 		return nil

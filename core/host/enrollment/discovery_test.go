@@ -91,7 +91,7 @@ func TestRuleAcceptsMachinesOnlyWhileItsOwnerMayDeploy(t *testing.T) {
 			state.Put(tx, &group),
 			enrollment.StartDiscovery(tx, env, "acme/Dev", "public", coretest.KeyOf("public")),
 			enrollment.SetAutoAccept(tx, w.Env, []string{"10.0.0.0/8"}),
-			enrollment.SetDiscoveryOwner(tx, w.Env, model.JobActor{UserID: "BOB", Name: "bob"}),
+			enrollment.SetDiscoveryOwner(tx, w.Env, model.Actor{UserID: "BOB", Name: "bob"}),
 		)
 	})
 

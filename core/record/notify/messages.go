@@ -42,7 +42,7 @@ type Message struct {
 	ID           string // the same for each attempt
 	Organization string
 	HookID       string
-	OwnedBy      model.JobActor             // the sender must check that this actor may still receive the message
+	OwnedBy      model.Actor                // the sender must check that this actor may still receive the message
 	Webhook      *model.Webhook             // nil: see Channel
 	Channel      *model.NotificationChannel // nil: see Webhook
 	Deliveries   []model.Delivery           // one event, or notices in the order of their time

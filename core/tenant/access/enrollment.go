@@ -87,7 +87,7 @@ func bypassedGate(tx *state.Tx, orgID string, affected targets, grants Grants) s
 
 // enrollmentReason explains why the owner of a token or a discovery rule may no longer open an environment to new
 // machines, or returns "".
-func enrollmentReason(r state.Reader, owner model.JobActor, orgID, envID string) string {
+func enrollmentReason(r state.Reader, owner model.Actor, orgID, envID string) string {
 	grants := GrantsOf(r, owner, orgID)
 	switch {
 	case owner.IsNobody() || grants.Everywhere().Has(model.PermAdmin):

@@ -28,10 +28,10 @@ type hostGrant struct {
 }
 
 // Source returns an actor's current grants. GrantsOf is the only Source outside of tests.
-type Source func(r state.Reader, actor model.JobActor, orgID string) Grants
+type Source func(r state.Reader, actor model.Actor, orgID string) Grants
 
 // Get calls the Source, or GrantsOf if the Source is nil.
-func (s Source) Get(r state.Reader, actor model.JobActor, orgID string) Grants {
+func (s Source) Get(r state.Reader, actor model.Actor, orgID string) Grants {
 	if s == nil {
 		return GrantsOf(r, actor, orgID)
 	}
@@ -44,7 +44,7 @@ func Uniform(permissions model.Permissions) Grants { return Grants{organization:
 
 // GrantsOf returns the current permissions of a user or an API key in an organization. An actor that was deleted,
 // disabled or offboarded, or has expired, has none.
-func GrantsOf(r state.Reader, actor model.JobActor, orgID string) Grants {
+func GrantsOf(r state.Reader, actor model.Actor, orgID string) Grants {
 	if account.InactiveReason(r, actor, orgID) != "" {
 		return Grants{}
 	}
@@ -72,7 +72,7 @@ func KeyGroupGrants(r state.Reader, key *model.ApplicationKeyRow) Grants {
 func keyGrants(r state.Reader, key *model.ApplicationKeyRow) Grants {
 	grants := Uniform(model.AllPermissions)
 	for _, k := range account.KeyLineage(r, key) {
-		owner := GrantsOf(r, model.JobActor{UserID: k.UserID}, k.OrgID)
+		owner := GrantsOf(r, model.Actor{UserID: k.UserID}, k.OrgID)
 		grants = grants.Intersect(KeyGroupGrants(r, k)).Intersect(owner)
 	}
 

@@ -124,7 +124,7 @@ func localRoots(r state.Reader, orgID string) map[localRoot]bool {
 	}
 
 	for _, key := range state.List[model.ApplicationKeyRow](r, model.ObjectsOf(orgID)) {
-		grants := GrantsOf(r, model.JobActor{KeyID: key.ID}, orgID)
+		grants := GrantsOf(r, model.Actor{KeyID: key.ID}, orgID)
 		add(key.ID, grants, nil)
 		for _, k := range account.KeyLineage(r, key) {
 			if owner, expires := afterExpiry[k.UserID]; expires {

@@ -12,7 +12,7 @@ import (
 // OwnerReason explains why an object that acts in its owner's name has stopped, or returns "" if the owner is active
 // and has a permission at a level. An object that the server has created by itself never stops.
 func OwnerReason(
-	r state.Reader, owner model.JobActor, orgID string, level Level, permission model.Permission,
+	r state.Reader, owner model.Actor, orgID string, level Level, permission model.Permission,
 ) string {
 	if owner.IsNobody() || GrantsOf(r, owner, orgID).At(level.EnvID, level.HostID).Has(permission) {
 		return ""
@@ -22,7 +22,7 @@ func OwnerReason(
 }
 
 // LacksReason explains why an actor no longer has a permission.
-func LacksReason(r state.Reader, actor model.JobActor, orgID string, permission model.Permission) string {
+func LacksReason(r state.Reader, actor model.Actor, orgID string, permission model.Permission) string {
 	if reason := account.InactiveReason(r, actor, orgID); reason != "" {
 		return reason
 	}
@@ -36,7 +36,7 @@ func JobReason(r state.Reader, job *model.JobRow) string {
 }
 
 // HookReason explains why the webhook or notification channel of an owner receives nothing, or returns "".
-func HookReason(r state.Reader, owner model.JobActor, orgID string) string {
+func HookReason(r state.Reader, owner model.Actor, orgID string) string {
 	if reason := OwnerReason(r, owner, orgID, Level{}, model.PermDeploy); reason != "" || owner.IsNobody() {
 		return reason
 	}
@@ -94,7 +94,7 @@ func InvitationReason(r state.Reader, invitation *model.InvitationRow) string {
 
 // RecordOwners makes actor the owner of the enrollment tokens, one-time links, invitations and organization access keys
 // that a transaction has created. It reads the written rows, so it covers new routes too.
-func RecordOwners(tx *state.Tx, actor model.JobActor) error {
+func RecordOwners(tx *state.Tx, actor model.Actor) error {
 	return errors.Join(
 		claim(tx, func(old, token *model.EnrollToken) bool {
 			// Nobody sees the token that a platform passes to a new machine.
@@ -120,7 +120,7 @@ func RecordOwners(tx *state.Tx, actor model.JobActor) error {
 // RecordHookOwners makes actor the owner of the webhooks and notification channels that a transaction has created,
 // subscribed to events or pointed to another address, or has saved while they were stopped. Other edits keep the owner,
 // so that offboarding still finds a webhook whose description someone else has corrected.
-func RecordHookOwners(tx *state.Tx, actor model.JobActor) error {
+func RecordHookOwners(tx *state.Tx, actor model.Actor) error {
 	return errors.Join(
 		claim(tx, func(old, hook *model.WebhookRow) bool {
 			hook.OwnedBy = actor

@@ -10,7 +10,7 @@ import (
 )
 
 // ActorName returns the current name of a user or an API key, or the recorded name if it was deleted.
-func ActorName(r state.Reader, actor model.JobActor) string {
+func ActorName(r state.Reader, actor model.Actor) string {
 	if key, ok := state.Get[model.ApplicationKeyRow](r, actor.KeyID); ok {
 		return KeyActor(key).Name
 	}
@@ -23,7 +23,7 @@ func ActorName(r state.Reader, actor model.JobActor) string {
 }
 
 // Person returns the ID of the user that an actor counts as. An API key counts as its owner.
-func Person(r state.Reader, actor model.JobActor) string {
+func Person(r state.Reader, actor model.Actor) string {
 	if key, ok := state.Get[model.ApplicationKeyRow](r, actor.KeyID); ok {
 		return key.UserID
 	}
@@ -33,7 +33,7 @@ func Person(r state.Reader, actor model.JobActor) string {
 
 // People returns the sorted IDs of all users who could be behind an actor. For an API key, that is everyone who has
 // ever known a secret of the key, or of the key that created it. None of them is a second person to the key.
-func People(r state.Reader, actor model.JobActor) (ids []string) {
+func People(r state.Reader, actor model.Actor) (ids []string) {
 	key, ok := state.Get[model.ApplicationKeyRow](r, actor.KeyID)
 	if !ok {
 		return []string{Person(r, actor)}
@@ -48,7 +48,7 @@ func People(r state.Reader, actor model.JobActor) (ids []string) {
 
 // InactiveReason explains why a user or an API key can do nothing in an organization, whatever its groups are. It
 // returns "" for an active actor.
-func InactiveReason(r state.Reader, actor model.JobActor, orgID string) string {
+func InactiveReason(r state.Reader, actor model.Actor, orgID string) string {
 	if actor.KeyID == "" {
 		if _, exists := state.Get[model.UserRow](r, actor.UserID); !exists {
 			return "user " + actor.Name + " was deleted"

@@ -70,9 +70,9 @@ func (w *world) owner(level model.Level, id string) model.Owner {
 }
 
 // actor creates a user without groups.
-func (w *world) actor(name string) model.JobActor {
+func (w *world) actor(name string) model.Actor {
 	w.t.Helper()
-	actor := model.JobActor{Name: name}
+	actor := model.Actor{Name: name}
 	w.do(func(tx *state.Tx) error {
 		user, err := account.CreateUser(tx, model.User{Username: name}, "")
 		if err == nil {

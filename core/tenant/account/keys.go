@@ -32,7 +32,7 @@ func KeyDoc(r state.Reader, k *model.ApplicationKeyRow) model.ApplicationKey {
 		ExpirationDate: model.FormatTime(KeyExpiry(r, k)),
 		AccessKey:      k.AccessKey,
 		LastUsed:       lastUsed(r, k.ID),
-		Owner:          ActorName(r, model.JobActor{UserID: k.UserID}),
+		Owner:          ActorName(r, model.Actor{UserID: k.UserID}),
 		Problem:        InactiveReason(r, KeyActor(k), k.OrgID),
 	}
 
@@ -51,8 +51,8 @@ func KeyDoc(r state.Reader, k *model.ApplicationKeyRow) model.ApplicationKey {
 const keyActorPrefix = "key "
 
 // KeyActor returns an API key as the actor of its requests.
-func KeyActor(k *model.ApplicationKeyRow) model.JobActor {
-	return model.JobActor{KeyID: k.ID, Name: keyActorPrefix + k.Name}
+func KeyActor(k *model.ApplicationKeyRow) model.Actor {
+	return model.Actor{KeyID: k.ID, Name: keyActorPrefix + k.Name}
 }
 
 // KeyLineage returns a key, followed by the key that created it, and so on for as long as those keys exist.
@@ -97,7 +97,7 @@ func KeyHolders(r state.Reader, k *model.ApplicationKeyRow) (ids []string) {
 // It returns a NotFound error if the organization does not exist, an Invalid error for an invalid field, and a Conflict
 // error if the name is taken.
 func CreateApplicationKey(
-	tx *state.Tx, orgID string, doc model.ApplicationKey, creator model.JobActor,
+	tx *state.Tx, orgID string, doc model.ApplicationKey, creator model.Actor,
 ) (model.ApplicationKey, error) {
 	none := model.ApplicationKey{}
 	org, err := lookup.OrganizationByID(tx, orgID)
@@ -239,7 +239,7 @@ func newKeySecret(tx *state.Tx, k *model.ApplicationKeyRow) (model.ApplicationKe
 //
 // An editor that is a key itself could outlive its expiration by extending its own life or by taking another key's
 // secret. So it gets a Forbidden error unless it is that key or has created it, and it cannot extend its own life.
-func editKey(tx *state.Tx, orgID, name string, editor model.JobActor) (*model.ApplicationKeyRow, error) {
+func editKey(tx *state.Tx, orgID, name string, editor model.Actor) (*model.ApplicationKeyRow, error) {
 	stored, err := lookup.ByName[model.ApplicationKeyRow](tx, orgID, name)
 	if err != nil {
 		return nil, err
@@ -256,7 +256,7 @@ func editKey(tx *state.Tx, orgID, name string, editor model.JobActor) (*model.Ap
 }
 
 // changeExpiry is like setExpiry, but returns a Forbidden error if the editor is the key itself.
-func changeExpiry(tx *state.Tx, k *model.ApplicationKeyRow, text string, editor model.JobActor) error {
+func changeExpiry(tx *state.Tx, k *model.ApplicationKeyRow, text string, editor model.Actor) error {
 	if editor.KeyID == k.ID {
 		return model.Errorf(model.Forbidden, "an API key cannot change its own expiration date: log in as a person")
 	}
@@ -268,7 +268,7 @@ func changeExpiry(tx *state.Tx, k *model.ApplicationKeyRow, text string, editor 
 // holders that the patch names. The secret stays the same. It returns the errors of editKey, an Invalid error if a
 // field is invalid or cannot change, and a Conflict error if the new name is taken.
 func UpdateApplicationKey(
-	tx *state.Tx, orgID, name string, patch []byte, editor model.JobActor,
+	tx *state.Tx, orgID, name string, patch []byte, editor model.Actor,
 ) (model.ApplicationKey, error) {
 	none := model.ApplicationKey{}
 	k, err := editKey(tx, orgID, name, editor)
@@ -318,7 +318,7 @@ func UpdateApplicationKey(
 // expires is not empty, it replaces the expiration date. It returns the errors of editKey, and an Invalid error for an
 // invalid date.
 func ResetApplicationKey(
-	tx *state.Tx, orgID, name, expires string, editor model.JobActor,
+	tx *state.Tx, orgID, name, expires string, editor model.Actor,
 ) (model.ApplicationKey, error) {
 	k, err := editKey(tx, orgID, name, editor)
 	if err != nil {

@@ -28,12 +28,12 @@ type handover struct {
 }
 
 // loses reports whether an object loses its owner.
-func (h handover) loses(owner model.JobActor) bool {
+func (h handover) loses(owner model.Actor) bool {
 	return h.includes(owner) && (owner.KeyID == "" || !h.keepsKeys)
 }
 
 // pass notes what happens to an object, and returns its next owner.
-func (h handover) pass(kind, name string, owner model.JobActor) model.JobActor {
+func (h handover) pass(kind, name string, owner model.Actor) model.Actor {
 	switch {
 	case !h.successor.IsNobody():
 		h.note(kind, name, "transferred to "+h.successor.Name)

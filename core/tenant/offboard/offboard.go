@@ -24,7 +24,7 @@ type departure struct {
 	orgID     string
 	userID    string                     // "" if only keys leave
 	keys      []*model.ApplicationKeyRow // the keys whose secrets are no longer trusted
-	successor model.JobActor             // takes over jobs, webhooks, channels and discovery rules, or nobody
+	successor model.Actor                // takes over jobs, webhooks, channels and discovery rules, or nobody
 	keepsKeys bool                       // the keys get new secrets, so they keep their own jobs and webhooks
 
 	items  []model.OffboardingItem
@@ -32,7 +32,7 @@ type departure struct {
 }
 
 // includes reports whether an actor is the user who leaves, or one of the keys.
-func (d *departure) includes(actor model.JobActor) bool {
+func (d *departure) includes(actor model.Actor) bool {
 	if actor.KeyID == "" {
 		return actor.UserID != "" && actor.UserID == d.userID
 	}
@@ -73,7 +73,7 @@ func User(tx *state.Tx, req Request) (model.Offboarding, error) {
 	report := model.Offboarding{Organization: lookup.OrganizationName(tx, req.OrgID), Username: req.User.Username}
 	d := &departure{tx: tx, orgID: req.OrgID, userID: req.User.ID, keys: heldKeys(tx, req.OrgID, req.User.ID)}
 	if req.Successor != nil {
-		d.successor = model.JobActor{UserID: req.Successor.ID, Name: req.Successor.Username}
+		d.successor = model.Actor{UserID: req.Successor.ID, Name: req.Successor.Username}
 		d.keepsKeys = true
 	}
 
@@ -221,7 +221,7 @@ const (
 // Key deletes an API key, the keys that it has created, and the credentials that any of them have issued. successor
 // takes over their jobs, webhooks, channels and discovery rules. If it is nobody, those stay as they are, and fail
 // until someone takes them over. Key returns what it has affected, apart from the key itself.
-func Key(tx *state.Tx, key *model.ApplicationKeyRow, successor model.JobActor) ([]model.OffboardingItem, error) {
+func Key(tx *state.Tx, key *model.ApplicationKeyRow, successor model.Actor) ([]model.OffboardingItem, error) {
 	d := &departure{tx: tx, orgID: key.OrgID, successor: successor}
 	for _, other := range lookup.All[model.ApplicationKeyRow](tx, key.OrgID) {
 		if account.DescendsFrom(tx, other, key.ID) {

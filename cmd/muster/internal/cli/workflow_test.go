@@ -178,7 +178,7 @@ func playWorkflows(site *coretest.Site, done *[]string) func() {
 		return model.DeliveryRecord{}
 	}
 
-	stages := rollout.PipelineRunner{Store: site.DB, World: site.Runner().World, Call: call}
+	stages := rollout.StageRunner{Store: site.DB, World: site.Runner().World, Call: call}
 	return func() {
 		_, err := stages.Step(site.T.Context(), state.NewWatchSet())
 		site.Must(err)

@@ -19,7 +19,7 @@ func TestAccessKeyWorksOnlyWhileItsOwnerIsAnAdministrator(t *testing.T) {
 	err := db.Update(t.Context(), func(tx *state.Tx) (err error) {
 		org, err = orchestrate.CreateOrganization(tx, model.Organization{Name: "acme"}, "BOB", false)
 		return errors.Join(err, state.Put(tx, &model.UserRow{ID: "BOB", Username: "bob"}),
-			access.RecordOwners(tx, model.JobActor{UserID: "BOB"}))
+			access.RecordOwners(tx, model.Actor{UserID: "BOB"}))
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -85,7 +85,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "broker", Run: d.onNode(d.followBroker)},
 		{Name: "provision", Run: d.onNode(d.provision)},
 		{Name: "consoles", Run: d.onNode(d.recordConsoles)},
-		{Name: "jobs", Run: d.onNode(d.runJobs)},
+		{Name: "jobs", Run: d.onNode(d.runSchedules)},
 		{
 			Name: "old requests",
 			Run:  d.repeat(orchestrate.DeleteOldRequests, "deleted requests that were kept under idempotency keys"),
@@ -96,7 +96,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "lists of hosts", Run: d.onNode(listHosts)},
 		{Name: "rollouts", Run: d.runRollouts},
 		{Name: "retries", Run: d.runRetries},
-		{Name: "pipelines", Run: d.runPipelines},
+		{Name: "pipelines", Run: d.runStages},
 		{Name: "stored requests", Run: d.runStoredRequests},
 		{Name: "old rollouts", Run: delayed(d.cleanRollouts)},
 		{
@@ -356,12 +356,12 @@ func (d *duties) provision(ctx context.Context, lead *cluster.Lead, n *cluster.N
 	}).Run(ctx)
 }
 
-// runJobs runs jobs when they are due.
-func (d *duties) runJobs(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
+// runSchedules runs jobs when they are due.
+func (d *duties) runSchedules(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
 	return schedule.Run(ctx, schedule.Config{
 		Store: leaderStore{lead, n},
 		Log:   d.log.With("part", "jobs", "term", lead.Term),
-		World: api.JobWorld(d.actionWorld(), &d.fleet),
+		World: api.ScheduleWorld(d.actionWorld(), &d.fleet),
 	})
 }
 

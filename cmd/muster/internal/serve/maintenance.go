@@ -96,8 +96,8 @@ func (d *duties) webhooks(ctx context.Context, lead *cluster.Lead) error {
 	}).Run(ctx)
 }
 
-// runPipelines is the duty that advances pipelines from step to step, and calls their webhooks.
-func (d *duties) runPipelines(ctx context.Context, lead *cluster.Lead) error {
+// runStages is the duty that advances pipelines from step to step, and calls their webhooks.
+func (d *duties) runStages(ctx context.Context, lead *cluster.Lead) error {
 	allow, err := d.cfg.webhookNetworks()
 	if err != nil {
 		return err
@@ -109,7 +109,7 @@ func (d *duties) runPipelines(ctx context.Context, lead *cluster.Lead) error {
 		return sender.RunOnce(ctx, w, id)
 	}
 
-	return rollout.PipelineRunner{
+	return rollout.StageRunner{
 		Store: lead,
 		World: d.actionWorld(),
 		Call:  call,

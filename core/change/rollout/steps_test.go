@@ -70,7 +70,7 @@ func (p *procedures) starting(o *model.OrchestrationRow, author string, id *stri
 		tx.SetActor(author)
 		ro, _, err := p.Runner().World.StartRun(tx, rollout.RunRequest{
 			Orchestration: o,
-			Author:        model.JobActor{Name: author},
+			Author:        model.Actor{Name: author},
 		})
 		if err == nil {
 			*id = ro.ID
@@ -383,7 +383,7 @@ func (p *procedures) triggering(write coretest.Write, runs *[]*model.RolloutRow)
 		}
 
 		ro, _ := state.Get[model.RolloutRow](tx, model.RolloutKey(p.Org, id))
-		*runs, err = p.Runner().World.Trigger(tx, p.Org, ro, model.JobActor{Name: "anna"})
+		*runs, err = p.Runner().World.Trigger(tx, p.Org, ro, model.Actor{Name: "anna"})
 		return err
 	}
 }

@@ -13,30 +13,30 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxOpenPipelines is how many runs of pipelines an organization may have open.
-const maxOpenPipelines = 50
+// maxOpenStagedRuns is how many runs of pipelines an organization may have open.
+const maxOpenStagedRuns = 50
 
-// PipelineRequest asks for a run of a pipeline.
-type PipelineRequest struct {
+// StagedRequest asks for a run of a pipeline.
+type StagedRequest struct {
 	Pipeline  *model.PipelineRow
-	Author    model.JobActor
+	Author    model.Actor
 	Scheduled bool // a job starts the run, so it skips unreachable hosts
 }
 
-// StartPipeline stores a new run of a pipeline, which is a sequence of orchestrations and webhook calls, and returns it
+// StartStages stores a new run of a pipeline, which is a sequence of orchestrations and webhook calls, and returns it
 // with a preview. It also creates the rollout of each orchestration step right away, waiting for its turn, so that the
 // permissions and hosts of all steps are checked as part of the request. An earlier run that has failed is canceled.
 //
 // The preview lists hosts only in a dry run. It can fail with an Invalid or Forbidden error, or a Conflict error if the
 // pipeline is already running, or too many runs are open.
-func (w World) StartPipeline(
-	tx *state.Tx, req PipelineRequest,
-) (*model.PipelineRunRow, model.Plan, error) {
+func (w World) StartStages(
+	tx *state.Tx, req StagedRequest,
+) (*model.StagedRunRow, model.Plan, error) {
 	pipeline := req.Pipeline
-	run := &model.PipelineRunRow{
+	run := &model.StagedRunRow{
 		ID:         delivery.NewRolloutID(tx, pipeline.OrgID),
 		OrgID:      pipeline.OrgID,
-		PipelineID: pipeline.ID,
+		WorkflowID: pipeline.ID,
 		Name:       pipeline.Name,
 		Author:     req.Author,
 		Scheduled:  req.Scheduled,
@@ -70,8 +70,8 @@ func (w World) StartPipeline(
 	return run, preview, state.Put(tx, run)
 }
 
-// ErrPipelineWaves returns the error for a request that specifies waves for a pipeline.
-func ErrPipelineWaves() error {
+// ErrStagedWaves returns the error for a request that specifies waves for a pipeline.
+func ErrStagedWaves() error {
 	return model.Errorf(model.Invalid,
 		"a workflow with stages takes no batch, max_failures, canary, check or soak: "+
 			"set waves in the workflows that it runs; nothing was done")
@@ -80,7 +80,7 @@ func ErrPipelineWaves() error {
 // MayRun checks whether author could run the orchestration o or, if o is nil, the pipeline p. It stores nothing. For an
 // orchestration it returns any error about its hosts or permissions. For a pipeline it returns only Forbidden errors,
 // and ignores webhooks.
-func (w World) MayRun(r state.Reader, o *model.OrchestrationRow, p *model.PipelineRow, author model.JobActor) error {
+func (w World) MayRun(r state.Reader, o *model.OrchestrationRow, p *model.PipelineRow, author model.Actor) error {
 	if o != nil {
 		_, err := w.planRun(r, &model.RolloutRow{}, RunRequest{Orchestration: o, Author: author})
 		return err
@@ -100,7 +100,7 @@ func (w World) MayRun(r state.Reader, o *model.OrchestrationRow, p *model.Pipeli
 }
 
 // checkStep returns the error with which a step would fail to start.
-func (w World) checkStep(r state.Reader, orgID string, step model.StepRow, author model.JobActor) error {
+func (w World) checkStep(r state.Reader, orgID string, step model.StepRow, author model.Actor) error {
 	req, err := stepRequest(r, orgID, step, author)
 	if err != nil {
 		return err
@@ -111,44 +111,44 @@ func (w World) checkStep(r state.Reader, orgID string, step model.StepRow, autho
 }
 
 // stepRequest returns the request for the orchestration of a step.
-func stepRequest(r state.Reader, orgID string, step model.StepRow, author model.JobActor) (req RunRequest, err error) {
+func stepRequest(r state.Reader, orgID string, step model.StepRow, author model.Actor) (req RunRequest, err error) {
 	req.Author = author
 	req.Selector = step.Selector
 	if len(step.Hostgroups) > 0 {
 		req.Hosts = groupedHosts(r, orgID, step.Hostgroups)
 	}
 
-	req.Orchestration, err = lookup.ByID[model.OrchestrationRow](r, orgID, step.OrchestrationID)
+	req.Orchestration, err = lookup.ByID[model.OrchestrationRow](r, orgID, step.WorkflowID)
 	return req, err
 }
 
 // endEarlierRun cancels the open run of a pipeline if it has failed. It returns a Conflict error if that run has not
 // failed, or if the organization has too many open runs.
 func endEarlierRun(tx *state.Tx, p *model.PipelineRow) error {
-	open := state.List[model.PipelineRunRow](tx, model.ActiveRolloutsOf(p.OrgID))
-	i := slices.IndexFunc(open, func(run *model.PipelineRunRow) bool { return run.PipelineID == p.ID })
+	open := state.List[model.StagedRunRow](tx, model.ActiveRolloutsOf(p.OrgID))
+	i := slices.IndexFunc(open, func(run *model.StagedRunRow) bool { return run.WorkflowID == p.ID })
 	switch {
-	case i < 0 && len(open) >= maxOpenPipelines:
+	case i < 0 && len(open) >= maxOpenStagedRuns:
 		return model.Errorf(model.Conflict, "the organization has %d open runs with stages: wait for some, or cancel them",
 			len(open))
 	case i < 0:
 		return nil
 	}
 
-	if now := pipelineState(tx.Before(), open[i]); now != model.RolloutFailed {
+	if now := stagedState(tx.Before(), open[i]); now != model.RolloutFailed {
 		return model.Errorf(model.Conflict, "run %s of workflow %q is still %s: let it end, or cancel it",
 			open[i].ID, p.Name, now)
 	}
 
-	_, err := ControlPipeline(tx, open[i], VerbCancel)
+	_, err := ControlStages(tx, open[i], VerbCancel)
 	return err
 }
 
 // addStep appends a pending step to a pipeline run, and returns a preview of the step. For a webhook, it checks that
-// the author may call it. For an orchestration, it creates the rollout, which waits until the PipelineRunner reaches
+// the author may call it. For an orchestration, it creates the rollout, which waits until the StageRunner reaches
 // the step.
 func (w World) addStep(
-	tx *state.Tx, run *model.PipelineRunRow, stage string, step model.StepRow,
+	tx *state.Tx, run *model.StagedRunRow, stage string, step model.StepRow,
 ) (preview model.Plan, err error) {
 	added := model.RunStep{Stage: stage, Name: step.Name, State: model.RolloutPending}
 	if step.WebhookID != "" {
@@ -169,21 +169,21 @@ func (w World) addStep(
 	}
 
 	// This makes the rollout wait until the pipeline reaches the step.
-	req.pipeline = run.ID
+	req.stagedRun = run.ID
 	req.Scheduled = run.Scheduled
 	ro, preview, err := w.StartRun(tx, req)
 	if err != nil {
 		return preview, err
 	}
 
-	added.Orchestration = req.Orchestration.Name
+	added.Workflow = req.Orchestration.Name
 	added.Rollout = ro.ID
 	run.Steps = append(run.Steps, added)
 	return preview, nil
 }
 
 // webhookOf returns a webhook that the author of a run may call. It can fail with a Forbidden or Conflict error.
-func (w World) webhookOf(r state.Reader, run *model.PipelineRunRow, id string) (*model.WebhookRow, error) {
+func (w World) webhookOf(r state.Reader, run *model.StagedRunRow, id string) (*model.WebhookRow, error) {
 	// For a host without an environment and an ID, May checks the permissions on the organization.
 	organization := &model.HostRow{Object: model.Object{OrgID: run.OrgID}}
 	if !w.May(r, run.Author, organization, model.PermOperate) {
@@ -222,7 +222,7 @@ func addToPlan(all *model.Plan, one model.Plan, step string) {
 }
 
 // rolloutOf returns the rollout of a step with its hosts, if it has one.
-func rolloutOf(r state.Reader, run *model.PipelineRunRow, step model.RunStep) (status, bool) {
+func rolloutOf(r state.Reader, run *model.StagedRunRow, step model.RunStep) (status, bool) {
 	ro, ok := state.Get[model.RolloutRow](r, model.RolloutKey(run.OrgID, step.Rollout))
 	if !ok {
 		return status{}, false
@@ -232,7 +232,7 @@ func rolloutOf(r state.Reader, run *model.PipelineRunRow, step model.RunStep) (s
 }
 
 // stepState returns the state of a step. A running orchestration step has the state of its rollout.
-func stepState(r state.Reader, run *model.PipelineRunRow, step model.RunStep) model.RolloutState {
+func stepState(r state.Reader, run *model.StagedRunRow, step model.RunStep) model.RolloutState {
 	if step.State != model.RolloutRunning {
 		return step.State
 	}
@@ -248,9 +248,9 @@ func stepState(r state.Reader, run *model.PipelineRunRow, step model.RunStep) mo
 	return model.RolloutFailed
 }
 
-// pipelineState returns the state of a run. A restore pauses it, because its next steps may have run after the
+// stagedState returns the state of a run. A restore pauses it, because its next steps may have run after the
 // snapshot.
-func pipelineState(r state.Reader, run *model.PipelineRunRow) model.RolloutState {
+func stagedState(r state.Reader, run *model.StagedRunRow) model.RolloutState {
 	if run.Outcome != "" {
 		return run.Outcome
 	}
@@ -265,20 +265,20 @@ func pipelineState(r state.Reader, run *model.PipelineRunRow) model.RolloutState
 	return model.RolloutRunning
 }
 
-// PipelineStateOf returns the state of a run of a pipeline, and whether it can still go on. The state is "" if the run
+// StagedStateOf returns the state of a run of a pipeline, and whether it can still go on. The state is "" if the run
 // does not exist.
-func PipelineStateOf(r state.Reader, orgID, id string) (now model.RolloutState, open bool) {
-	run, ok := state.Get[model.PipelineRunRow](r, model.RolloutKey(orgID, id))
+func StagedStateOf(r state.Reader, orgID, id string) (now model.RolloutState, open bool) {
+	run, ok := state.Get[model.StagedRunRow](r, model.RolloutKey(orgID, id))
 	if !ok {
 		return "", false
 	}
 
-	return pipelineState(r, run), run.Outcome == ""
+	return stagedState(r, run), run.Outcome == ""
 }
 
-// pipelineVerbs returns what can be done with a run now.
-func pipelineVerbs(r state.Reader, run *model.PipelineRunRow) []string {
-	switch now := pipelineState(r, run); {
+// stagedVerbs returns what can be done with a run now.
+func stagedVerbs(r state.Reader, run *model.StagedRunRow) []string {
+	switch now := stagedState(r, run); {
 	case run.Outcome != "":
 		return []string{}
 	case now == model.RolloutRunning:
@@ -298,19 +298,19 @@ func pipelineVerbs(r state.Reader, run *model.PipelineRunRow) []string {
 // canContinue reports whether the rollout of a failed step has hosts to continue with.
 func (s status) canContinue() bool { return s.Outcome == "" && (!s.allSkipped || s.planning) }
 
-// ControlPipeline applies a verb, such as pause or cancel, to a run of a pipeline, and returns the updated run. If the
+// ControlStages applies a verb, such as pause or cancel, to a run of a pipeline, and returns the updated run. If the
 // current step is an orchestration that can continue, the verb is passed on to ControlRun. Otherwise VerbSkip skips the
 // failed step, and VerbRestart calls a failed webhook again.
 //
 // It returns a Conflict error if the verb is not possible in the run's state.
-func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*model.PipelineRunRow, error) {
+func ControlStages(tx *state.Tx, old *model.StagedRunRow, verb string) (*model.StagedRunRow, error) {
 	view := tx.Before()
-	if verbs := pipelineVerbs(view, old); !slices.Contains(verbs, verb) {
-		return nil, errVerb(verb, old.ID, pipelineState(view, old), verbs)
+	if verbs := stagedVerbs(view, old); !slices.Contains(verbs, verb) {
+		return nil, errVerb(verb, old.ID, stagedState(view, old), verbs)
 	}
 
 	// The epoch counts restores of the cluster. A run from an earlier one counts as paused, so bring it up to date.
-	run, _ := state.Edit[model.PipelineRunRow](tx, old.Key())
+	run, _ := state.Edit[model.StagedRunRow](tx, old.Key())
 	run.Epoch = tx.Epoch()
 	run.Paused = verb == VerbPause
 	if err := controlStep(tx, run, verb); err != nil {
@@ -334,7 +334,7 @@ func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*mod
 // controlStep applies a verb that is known to be possible to the current step of a pipeline run. Canceling ends all
 // remaining steps. The other verbs are passed on to the step's orchestration if it can continue, and otherwise skip or
 // reset the failed step. The caller stores run.
-func controlStep(tx *state.Tx, run *model.PipelineRunRow, verb string) (err error) {
+func controlStep(tx *state.Tx, run *model.StagedRunRow, verb string) (err error) {
 	view := tx.Before()
 	step := &run.Steps[run.At]
 	s, hasRollout := rolloutOf(view, run, *step)
@@ -360,7 +360,7 @@ func controlStep(tx *state.Tx, run *model.PipelineRunRow, verb string) (err erro
 	return err
 }
 
-func cancelSteps(tx *state.Tx, run *model.PipelineRunRow) error {
+func cancelSteps(tx *state.Tx, run *model.StagedRunRow) error {
 	run.Outcome = model.RolloutCanceled
 	run.Ended = tx.Now()
 	for i := run.At; i < len(run.Steps); i++ {
@@ -380,7 +380,7 @@ func cancelSteps(tx *state.Tx, run *model.PipelineRunRow) error {
 }
 
 // endStep gives the turn to the next step, or ends the run after the last.
-func endStep(tx *state.Tx, run *model.PipelineRunRow, result model.RolloutState) {
+func endStep(tx *state.Tx, run *model.StagedRunRow, result model.RolloutState) {
 	run.Steps[run.At].State = result
 	run.Steps[run.At].Ended = tx.Now()
 	switch {
@@ -396,19 +396,19 @@ func endStep(tx *state.Tx, run *model.PipelineRunRow, result model.RolloutState)
 	}
 }
 
-// GetPipelineRun returns a run of a pipeline. It can fail with a NotFound error.
-func (v Viewer) GetPipelineRun(pipelineID, id string) (*model.PipelineRunRow, error) {
-	run, ok := state.Get[model.PipelineRunRow](v.State, model.RolloutKey(v.OrgID, id))
-	if !ok || run.PipelineID != pipelineID {
+// GetStagedRun returns a run of a pipeline. It can fail with a NotFound error.
+func (v Viewer) GetStagedRun(workflowID, id string) (*model.StagedRunRow, error) {
+	run, ok := state.Get[model.StagedRunRow](v.State, model.RolloutKey(v.OrgID, id))
+	if !ok || run.WorkflowID != workflowID {
 		return nil, ErrNoRun()
 	}
 
 	return run, nil
 }
 
-// MayPipeline reports whether the caller may apply a verb to a pipeline run. That requires permission to operate the
+// MayControlStages reports whether the caller may apply a verb to a pipeline run. That requires permission to operate the
 // organization, and to apply the verb to the rollout of every remaining step.
-func (v Viewer) MayPipeline(run *model.PipelineRunRow, verb string) bool {
+func (v Viewer) MayControlStages(run *model.StagedRunRow, verb string) bool {
 	mayOperate := v.Grants.At("", "").Has(model.PermOperate)
 	return mayOperate && !slices.ContainsFunc(run.Steps[run.At:], func(step model.RunStep) bool {
 		ro, ok := state.Get[model.RolloutRow](v.State, model.RolloutKey(run.OrgID, step.Rollout))
@@ -417,8 +417,8 @@ func (v Viewer) MayPipeline(run *model.PipelineRunRow, verb string) bool {
 }
 
 // PipelineContexts returns the last runs of a pipeline, the newest first.
-func (v Viewer) PipelineContexts(pipelineID string) (docs []model.PipelineContext) {
-	runs := newestRunsFirst(state.List[model.PipelineRunRow](v.State, model.RunsOf(pipelineID)))
+func (v Viewer) PipelineContexts(workflowID string) (docs []model.PipelineContext) {
+	runs := newestRunsFirst(state.List[model.StagedRunRow](v.State, model.RunsOf(workflowID)))
 	for _, run := range runs[:min(len(runs), maxContexts)] {
 		docs = append(docs, v.PipelineContext(run))
 	}
@@ -426,8 +426,8 @@ func (v Viewer) PipelineContexts(pipelineID string) (docs []model.PipelineContex
 	return docs
 }
 
-func newestRunsFirst(runs []*model.PipelineRunRow) []*model.PipelineRunRow {
-	slices.SortFunc(runs, func(a, b *model.PipelineRunRow) int {
+func newestRunsFirst(runs []*model.StagedRunRow) []*model.StagedRunRow {
+	slices.SortFunc(runs, func(a, b *model.StagedRunRow) int {
 		return cmp.Or(b.Created.Compare(a.Created), cmp.Compare(b.ID, a.ID))
 	})
 	return runs
@@ -435,16 +435,16 @@ func newestRunsFirst(runs []*model.PipelineRunRow) []*model.PipelineRunRow {
 
 // PipelineContext returns the API document of a pipeline run, which ComodIT calls a context. The steps are grouped into
 // their stages, and a stage has the state of its first unfinished step. The document names no hosts.
-func (v Viewer) PipelineContext(run *model.PipelineRunRow) model.PipelineContext {
+func (v Viewer) PipelineContext(run *model.StagedRunRow) model.PipelineContext {
 	doc := model.PipelineContext{
 		UUID:         run.ID,
 		Organization: lookup.OrganizationName(v.State, run.OrgID),
 		Pipeline:     run.Name,
 		CreatedBy:    run.Actor,
 		Created:      model.FormatTime(run.Created),
-		Progress:     progress(pipelineState(v.State, run), run.Created, run.Ended),
-		Actions: slices.DeleteFunc(pipelineVerbs(v.State, run), func(verb string) bool {
-			return !v.MayPipeline(run, verb)
+		Progress:     progress(stagedState(v.State, run), run.Created, run.Ended),
+		Actions: slices.DeleteFunc(stagedVerbs(v.State, run), func(verb string) bool {
+			return !v.MayControlStages(run, verb)
 		}),
 	}
 
@@ -487,11 +487,11 @@ func (v Viewer) PipelineContext(run *model.PipelineRunRow) model.PipelineContext
 	return doc
 }
 
-func (v Viewer) stepContext(run *model.PipelineRunRow, step model.RunStep) model.StepContext {
+func (v Viewer) stepContext(run *model.StagedRunRow, step model.RunStep) model.StepContext {
 	doc := model.StepContext{
 		Name:                 step.Name,
 		Webhook:              step.Webhook,
-		Orchestration:        step.Orchestration,
+		Orchestration:        step.Workflow,
 		OrchestrationContext: step.Rollout,
 		Progress:             progress(stepState(v.State, run, step), step.Started, step.Ended),
 	}

@@ -17,9 +17,9 @@ const maxContexts = 100
 
 // GetRun returns a run of an orchestration. It returns a NotFound error if there is none, or if the caller may see none
 // of its hosts.
-func (v Viewer) GetRun(orchestrationID, id string) (*model.RolloutRow, error) {
+func (v Viewer) GetRun(workflowID, id string) (*model.RolloutRow, error) {
 	ro, err := v.Get(id)
-	if err != nil || ro.ID != id || ro.Orchestration == nil || ro.Orchestration.ID != orchestrationID {
+	if err != nil || ro.ID != id || ro.Workflow == nil || ro.Workflow.ID != workflowID {
 		return nil, ErrNoRun()
 	}
 
@@ -32,8 +32,8 @@ func ErrNoRun() error {
 }
 
 // Contexts returns the last runs of an orchestration without their operations, the newest first.
-func (v Viewer) Contexts(orchestrationID string) (docs []model.OrchestrationContext) {
-	for _, ro := range newestFirst(state.List[model.RolloutRow](v.State, model.RunsOf(orchestrationID))) {
+func (v Viewer) Contexts(workflowID string) (docs []model.OrchestrationContext) {
+	for _, ro := range newestFirst(state.List[model.RolloutRow](v.State, model.RunsOf(workflowID))) {
 		all := v.load(ro)
 		if s, visible := v.visible(all); visible {
 			docs = append(docs, v.context(all, s, false))
@@ -64,8 +64,8 @@ func (v Viewer) context(all, visible status, withOperations bool) model.Orchestr
 	doc := model.OrchestrationContext{
 		UUID:                 visible.ID,
 		Organization:         org,
-		Orchestration:        visible.Orchestration.Name,
-		OrchestrationVersion: visible.Orchestration.Version,
+		Orchestration:        visible.Workflow.Name,
+		OrchestrationVersion: visible.Workflow.Version,
 		CreatedBy:            visible.Actor,
 		Created:              rollout.Created,
 		Progress:             progress(all.runState(), visible.Created, time.Time{}),
@@ -134,7 +134,7 @@ func progress(now model.RolloutState, started, ended time.Time) model.Progress {
 func (v Viewer) operations(
 	s status, row *model.RolloutHostRow, hostDoc model.RolloutHost,
 ) (docs []model.OperationProgress) {
-	for i, op := range s.Orchestration.Operations {
+	for i, op := range s.Workflow.Operations {
 		result := model.OperationResult{State: model.RolloutPending}
 		if i < len(row.Turn.Begun) {
 			result = row.Turn.Begun[i]
@@ -179,7 +179,7 @@ func (v Viewer) addTurn(doc *model.RolloutHost, s status, row *model.RolloutHost
 	}
 
 	// An operation that is an action but not a command may install updates or reboot. Add its results.
-	if slices.ContainsFunc(s.Orchestration.Operations, func(op model.RunOperation) bool {
+	if slices.ContainsFunc(s.Workflow.Operations, func(op model.RunOperation) bool {
 		return op.Action != "" && !op.Executes()
 	}) {
 		addPatching(v.State, doc, &whole)
@@ -197,7 +197,7 @@ func (v Viewer) addTurn(doc *model.RolloutHost, s status, row *model.RolloutHost
 	case row.State == model.RolloutPending && s.Halt == "":
 		doc.Reason = cmp.Or(runWaitReason(s.RolloutRow), doc.Reason)
 	case last != nil && (last.State == model.RolloutRunning || last.State == model.RolloutFailed):
-		doc.Step = fmt.Sprintf("%d of %d: %s", begun, begun+row.Turn.Left, s.Orchestration.Operations[begun-1].Title)
+		doc.Step = fmt.Sprintf("%d of %d: %s", begun, begun+row.Turn.Left, s.Workflow.Operations[begun-1].Title)
 
 		// An operation can run its command on another host, such as a load balancer, which execution.On names. The reason
 		// then describes that host, so drop it if the caller may not read the host.
@@ -219,5 +219,5 @@ func (v Viewer) mayContinue(s status) bool {
 		return false
 	}
 
-	return !slices.ContainsFunc(s.Orchestration.OtherHosts(), func(id string) bool { return !v.mayAt(v.mayExecute, id) })
+	return !slices.ContainsFunc(s.Workflow.OtherHosts(), func(id string) bool { return !v.mayAt(v.mayExecute, id) })
 }

@@ -15,20 +15,20 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// actionOrchestration is the action of the rollout of an orchestration. Only StartRun creates it.
-const actionOrchestration = "orchestration"
+// actionWorkflow is the action of the rollout of an orchestration. Only StartRun creates it.
+const actionWorkflow = "orchestration"
 
 // RunRequest asks for a run of an orchestration.
 type RunRequest struct {
 	Orchestration *model.OrchestrationRow
-	Author        model.JobActor
+	Author        model.Actor
 	Hosts         []*model.HostRow // in order; nil selects the orchestration's own hosts
 	Waves         model.Waves      // the fields that are set replace the orchestration's
 	Selector      string           // if Hosts is nil, a selector that replaces the orchestration's hosts
 	Scheduled     bool             // a job starts the run, so it skips unreachable hosts
 
-	after, pipeline string // see model.OrchestrationRun
-	triggered       bool
+	after, stagedRun string // see model.StepsRun
+	triggered        bool
 }
 
 // StartRun starts a run of an orchestration by storing a rollout with a copy of its operations. The author must have
@@ -43,10 +43,10 @@ func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, pre
 
 	// The environments' gates (approvals and maintenance windows) must also count the hosts that run commands on behalf
 	// of others.
-	gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
+	gate.Declare(tx, ro.Workflow.OtherHosts(), nil)
 
 	// Whoever last edited the orchestration may not approve the run. An edit in this transaction is the author's own.
-	if old, ok := state.Get[model.OrchestrationRow](tx.Before(), ro.Orchestration.ID); ok {
+	if old, ok := state.Get[model.OrchestrationRow](tx.Before(), ro.Workflow.ID); ok {
 		gate.WrittenBy(tx, old.Editors...)
 	}
 
@@ -126,8 +126,8 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 	}
 
 	ro.Title = "Workflow " + orch.Name
-	ro.Action = &model.HostAction{Action: actionOrchestration}
-	ro.Orchestration = &model.OrchestrationRun{
+	ro.Action = &model.HostAction{Action: actionWorkflow}
+	ro.Workflow = &model.StepsRun{
 		ID:        orch.ID,
 		Name:      orch.Name,
 		Version:   orch.Version,
@@ -135,7 +135,7 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 		After:     req.after,
 		Triggered: req.triggered,
 		Scheduled: req.Scheduled,
-		Pipeline:  req.pipeline,
+		StagedRun: req.stagedRun,
 	}
 
 	// A run always has waves, even with the batch "all", so that it takes turns with other runs of the orchestration.
@@ -147,7 +147,7 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 		Soak:        cmp.Or(req.Waves.Soak, orch.Waves.Soak),
 	}
 
-	if ro.Orchestration.Operations, err = w.resolve(r, orch, hosts, req.Author); err != nil {
+	if ro.Workflow.Operations, err = w.resolve(r, orch, hosts, req.Author); err != nil {
 		return nil, err
 	}
 
@@ -156,7 +156,7 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 
 // HostsOf returns the hosts of an orchestration in their order. A query selects only those that the actor may read. It
 // can fail with an Invalid error.
-func (w World) HostsOf(r state.Reader, o *model.OrchestrationRow, actor model.JobActor) ([]*model.HostRow, error) {
+func (w World) HostsOf(r state.Reader, o *model.OrchestrationRow, actor model.Actor) ([]*model.HostRow, error) {
 	if o.Selector == "" {
 		return groupedHosts(r, o.OrgID, o.Hostgroups), nil
 	}
@@ -225,7 +225,7 @@ func ValidateOperations(r state.Reader, o *model.OrchestrationRow) error {
 // name. A host on which the author may not run commands gets the same error as one that does not exist, so that the
 // error reveals nothing.
 func (w World) resolve(
-	r state.Reader, o *model.OrchestrationRow, hosts []*model.HostRow, author model.JobActor,
+	r state.Reader, o *model.OrchestrationRow, hosts []*model.HostRow, author model.Actor,
 ) (all []model.RunOperation, err error) {
 	for i, row := range o.Operations {
 		op := model.RunOperation{OperationRow: row, Title: operationTitle(r, row)}
@@ -302,7 +302,7 @@ func operationTitle(r state.Reader, op model.OperationRow) string {
 // lists them. It returns an Invalid error if a host with a machine lacks a value, such as a label, that a command
 // refers to.
 func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.HostRow) error {
-	run := ro.Orchestration
+	run := ro.Workflow
 	permission := model.PermOperate
 	activity := "change"
 	if executesOnItsHosts(ro) {
@@ -338,12 +338,12 @@ func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.H
 // executesOnItsHosts reports whether a rollout is an orchestration whose hosts run commands in their turns.
 func executesOnItsHosts(ro *model.RolloutRow) bool {
 	own := func(op model.RunOperation) bool { return op.Executes() && op.HostID == "" }
-	return ro.Orchestration != nil && (ro.Waves.Check != "" || slices.ContainsFunc(ro.Orchestration.Operations, own))
+	return ro.Workflow != nil && (ro.Waves.Check != "" || slices.ContainsFunc(ro.Workflow.Operations, own))
 }
 
-// sameOrchestration reports whether two rollouts are runs of one orchestration.
-func sameOrchestration(a, b *model.RolloutRow) bool {
-	return a.Orchestration != nil && b.Orchestration != nil && a.Orchestration.ID == b.Orchestration.ID
+// sameWorkflow reports whether two rollouts are runs of one orchestration.
+func sameWorkflow(a, b *model.RolloutRow) bool {
+	return a.Workflow != nil && b.Workflow != nil && a.Workflow.ID == b.Workflow.ID
 }
 
 // The verbs that control a run, in addition to pause, resume and cancel.

@@ -16,15 +16,15 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// callPollInterval is how often the PipelineRunner checks whether a slow webhook has responded.
+// callPollInterval is how often the StageRunner checks whether a slow webhook has responded.
 const callPollInterval = 100 * time.Millisecond
 
-// maxPipelineRuns is how many pipeline runs an organization keeps.
-const maxPipelineRuns = 1000
+// maxStagedRuns is how many pipeline runs an organization keeps.
+const maxStagedRuns = 1000
 
-// PipelineRunner is the leader's background task that starts the steps of pipelines one after the other. It calls
+// StageRunner is the leader's background task that starts the steps of pipelines one after the other. It calls
 // webhooks itself, and leaves orchestrations to the Runner.
-type PipelineRunner struct {
+type StageRunner struct {
 	Store delivery.Store
 	World World
 	Log   *slog.Logger
@@ -35,7 +35,7 @@ type PipelineRunner struct {
 }
 
 // Run works until ctx ends. A slow webhook delays only the pipelines of its organization.
-func (u PipelineRunner) Run(ctx context.Context) error {
+func (u StageRunner) Run(ctx context.Context) error {
 	u.slow = &limits.Background{}
 	defer u.slow.Wait()
 	repeatSteps(ctx, u.Step, func(err error) { u.Log.Warn("a pipeline cannot continue yet", "error", err) })
@@ -45,7 +45,7 @@ func (u PipelineRunner) Run(ctx context.Context) error {
 // Step advances, for each organization, the oldest pipeline run whose current step can start or end. It returns how
 // long to wait before the next call unless something in ws changes first, and the errors of the runs that could not
 // advance.
-func (u PipelineRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duration, err error) {
+func (u StageRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duration, err error) {
 	view, err := u.Store.View(ctx)
 	if err != nil {
 		return errorDelay, err
@@ -54,7 +54,7 @@ func (u PipelineRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time
 	view = view.Watched(ws)
 	idle = maxIdle
 	orgDone := map[string]bool{}
-	for _, run := range slices.Backward(newestRunsFirst(state.List[model.PipelineRunRow](view, model.ActiveRollouts))) {
+	for _, run := range slices.Backward(newestRunsFirst(state.List[model.StagedRunRow](view, model.ActiveRollouts))) {
 		if orgDone[run.OrgID] || !lookup.OrganizationExists(view, run.OrgID) ||
 			lookup.Suspended(view, run.OrgID) || !stepIsDue(view, run) {
 			continue
@@ -80,10 +80,10 @@ func (u PipelineRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time
 }
 
 // stepIsDue reports whether the current step of a run is to begin or to end.
-func stepIsDue(r state.Reader, run *model.PipelineRunRow) bool {
+func stepIsDue(r state.Reader, run *model.StagedRunRow) bool {
 	switch step := run.Steps[run.At]; step.State {
 	case model.RolloutPending:
-		return pipelineState(r, run) == model.RolloutRunning
+		return stagedState(r, run) == model.RolloutRunning
 	case model.RolloutRunning:
 		return step.WebhookID != "" || stepState(r, run, step) == model.RolloutSucceeded
 	}
@@ -96,12 +96,12 @@ func stepIsDue(r state.Reader, run *model.PipelineRunRow) bool {
 //
 // A webhook must be called at most once. So its step is first committed as running, then the call is made, and then the
 // result is committed. A step that is found running without a call in progress fails, because its outcome is unknown.
-func (u PipelineRunner) advance(ctx context.Context, view *state.View, key string) error {
+func (u StageRunner) advance(ctx context.Context, view *state.View, key string) error {
 	var hook *model.WebhookRow
 	var callID string
 	err := u.Store.Update(ctx, func(tx *state.Tx) (err error) {
 		hook = nil // the transaction may run again
-		run, ok := editIfUnchanged[model.PipelineRunRow](tx, view, key)
+		run, ok := editIfUnchanged[model.StagedRunRow](tx, view, key)
 		if !ok {
 			return nil
 		}
@@ -117,7 +117,7 @@ func (u PipelineRunner) advance(ctx context.Context, view *state.View, key strin
 			hook, err = u.World.beginCall(tx, run)
 			callID = step.Call
 		default:
-			err = beginOrchestration(tx, run)
+			err = beginSteps(tx, run)
 		}
 
 		if err != nil {
@@ -135,8 +135,8 @@ func (u PipelineRunner) advance(ctx context.Context, view *state.View, key strin
 	return u.Store.Update(ctx, func(tx *state.Tx) error { return endCall(tx, key, hook, callID, record) })
 }
 
-// beginOrchestration marks the current step as running, and lets its waiting rollout proceed.
-func beginOrchestration(tx *state.Tx, run *model.PipelineRunRow) error {
+// beginSteps marks the current step as running, and lets its waiting rollout proceed.
+func beginSteps(tx *state.Tx, run *model.StagedRunRow) error {
 	step := &run.Steps[run.At]
 	step.State = model.RolloutRunning
 	step.Started = tx.Now()
@@ -145,14 +145,14 @@ func beginOrchestration(tx *state.Tx, run *model.PipelineRunRow) error {
 		return nil
 	}
 
-	ro.Orchestration.Pipeline = ""
+	ro.Workflow.StagedRun = ""
 	ro.Epoch = run.Epoch
 	return state.Put(tx, ro)
 }
 
 // beginCall marks the current step as running, and returns the webhook to call. If the webhook is gone or the author
 // may no longer call it, it fails the step and returns nil.
-func (w World) beginCall(tx *state.Tx, run *model.PipelineRunRow) (*model.WebhookRow, error) {
+func (w World) beginCall(tx *state.Tx, run *model.StagedRunRow) (*model.WebhookRow, error) {
 	step := &run.Steps[run.At]
 	step.State = model.RolloutRunning
 	step.Started = tx.Now()
@@ -168,7 +168,7 @@ func (w World) beginCall(tx *state.Tx, run *model.PipelineRunRow) (*model.Webhoo
 // endCall records a webhook's response, and ends or fails the pipeline step that made the call. It does nothing if the
 // run is no longer waiting for that call.
 func endCall(tx *state.Tx, key string, hook *model.WebhookRow, call string, record model.DeliveryRecord) error {
-	run, ok := state.Edit[model.PipelineRunRow](tx, key)
+	run, ok := state.Edit[model.StagedRunRow](tx, key)
 	if !ok || run.Steps[run.At].Call != call || run.Steps[run.At].State != model.RolloutRunning {
 		return nil
 	}
@@ -188,7 +188,7 @@ func endCall(tx *state.Tx, key string, hook *model.WebhookRow, call string, reco
 	return state.Put(tx, run)
 }
 
-func failStep(tx *state.Tx, run *model.PipelineRunRow, why string) error {
+func failStep(tx *state.Tx, run *model.StagedRunRow, why string) error {
 	step := &run.Steps[run.At]
 	step.State = model.RolloutFailed
 	step.Ended = tx.Now()
@@ -197,15 +197,15 @@ func failStep(tx *state.Tx, run *model.PipelineRunRow, why string) error {
 		"run "+run.ID+" has stopped at stage "+step.Title()+": "+step.Error)
 }
 
-// deleteOldPipelineRuns deletes an organization's finished pipeline runs that are older than maxAge or not among the
-// newest maxPipelineRuns. It returns the time at which the oldest remaining run reaches that age, or the zero time if
+// deleteOldStagedRuns deletes an organization's finished pipeline runs that are older than maxAge or not among the
+// newest maxStagedRuns. It returns the time at which the oldest remaining run reaches that age, or the zero time if
 // none remains.
-func deleteOldPipelineRuns(
+func deleteOldStagedRuns(
 	ctx context.Context, store delivery.Store, view *state.View, orgID string,
 ) (due time.Time, err error) {
 	var old []string
-	for i, run := range newestRunsFirst(state.List[model.PipelineRunRow](view, model.ObjectsOf(orgID))) {
-		if run.Outcome != "" && (i >= maxPipelineRuns || view.Now().Sub(run.Created) >= maxAge) {
+	for i, run := range newestRunsFirst(state.List[model.StagedRunRow](view, model.ObjectsOf(orgID))) {
+		if run.Outcome != "" && (i >= maxStagedRuns || view.Now().Sub(run.Created) >= maxAge) {
 			old = append(old, run.Key())
 		} else {
 			// The runs are sorted newest first, so the last assignment is for the oldest that remains.
@@ -216,7 +216,7 @@ func deleteOldPipelineRuns(
 	for batch := range slices.Chunk(old, commitRows) {
 		err := store.Update(ctx, func(tx *state.Tx) error {
 			for _, key := range batch {
-				state.Delete[model.PipelineRunRow](tx, key)
+				state.Delete[model.StagedRunRow](tx, key)
 			}
 
 			return nil

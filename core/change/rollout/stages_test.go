@@ -47,8 +47,8 @@ func newRelease(t *testing.T) *release {
 }
 
 func (r *release) start(tx *state.Tx) error {
-	run, _, err := r.Runner().World.StartPipeline(tx,
-		rollout.PipelineRequest{Pipeline: r.pipeline, Author: model.JobActor{Name: "anna"}})
+	run, _, err := r.Runner().World.StartStages(tx,
+		rollout.StagedRequest{Pipeline: r.pipeline, Author: model.Actor{Name: "anna"}})
 	if err == nil {
 		r.id = run.ID
 	}
@@ -57,8 +57,8 @@ func (r *release) start(tx *state.Tx) error {
 }
 
 // leader returns the duty with a fake webhook.
-func (r *release) leader() rollout.PipelineRunner {
-	return rollout.PipelineRunner{
+func (r *release) leader() rollout.StageRunner {
+	return rollout.StageRunner{
 		Store: r.DB,
 		World: r.Runner().World,
 		Call: func(_ context.Context, w *model.Webhook, _ string) (record model.DeliveryRecord) {
@@ -86,8 +86,8 @@ func (r *release) advance() (worked bool) {
 	}
 }
 
-func (r *release) row() *model.PipelineRunRow {
-	run, err := r.Viewer().GetPipelineRun(r.pipeline.ID, r.id)
+func (r *release) row() *model.StagedRunRow {
+	run, err := r.Viewer().GetStagedRun(r.pipeline.ID, r.id)
 	r.Must(err)
 	return run
 }
@@ -106,7 +106,7 @@ func (r *release) expect(want model.RunStatus, done ...string) {
 
 func (r *release) control(verb string) {
 	r.T.Helper()
-	r.Do(func(tx *state.Tx) error { return coretest.Err(rollout.ControlPipeline(tx, r.row(), verb)) })
+	r.Do(func(tx *state.Tx) error { return coretest.Err(rollout.ControlStages(tx, r.row(), verb)) })
 }
 
 func TestPipelineWithFakeWebhookRunsItsStepsByOrder(t *testing.T) {
