@@ -1,16 +1,14 @@
 package api
 
 import (
-	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/host/fleet"
-	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// asActor returns the caller as it is stored in a job.
+// asActor returns the caller as it is stored in a row.
 func (c caller) asActor() model.Actor {
 	m := model.Actor{Name: c.name}
 	switch {
@@ -50,35 +48,10 @@ func scopeOfActor(r state.Reader, m model.Actor, orgID string) (at scope, ok boo
 	return at, at.grants.At("", "").Has(model.PermVisit)
 }
 
-// ScheduleWorld returns the services with which jobs run under the permissions that their actors have in the API.
-func ScheduleWorld(actions rollout.World, hosts *fleet.Index) jobs.World {
+// ScheduleWorld returns the services with which schedules run under the permissions that their owners have in the API.
+func ScheduleWorld(actions rollout.World, hosts *fleet.Index) rollout.World {
 	actions.Select = selectFor(hosts)
-	return jobs.World{Actions: actions, Compare: compareActors}
-}
-
-// compareActors implements jobs.World.Compare. It compares the permissions of editor, who is changing a job, with the
-// permissions of actor, in whose name the job runs.
-func compareActors(r state.Reader, orgID string, editor, actor model.Actor) jobs.Comparison {
-	own := access.GrantsOf(r, editor, orgID)
-	other := access.GrantsOf(r, actor, orgID)
-	return jobs.Comparison{
-		Orphaned:    !other.At("", "").Has(model.PermOperate),
-		MayTakeOver: own.At("", "").Has(model.PermAdmin),
-		Covers:      own.Covers(other, model.PermAdmin), // no job needs that permission
-	}
-}
-
-// jobWorld is ScheduleWorld for a request. A site declares the whole job, so whoever applies it may take it over from an
-// owner who has left, such as the previous CI key. They could also delete the job and create it again.
-func jobWorld(c *call) jobs.World {
-	world := ScheduleWorld(c.rolloutServices(), c.srv.cfg.Fleet)
-	world.Compare = func(r state.Reader, orgID string, editor, actor model.Actor) jobs.Comparison {
-		comparison := compareActors(r, orgID, editor, actor)
-		comparison.MayTakeOver = comparison.MayTakeOver || c.partOfSite
-		return comparison
-	}
-
-	return world
+	return actions
 }
 
 // selectFor returns an implementation of rollout.World.Select, which evaluates a selector with the current permissions

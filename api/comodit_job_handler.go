@@ -4,70 +4,37 @@ import (
 	"context"
 
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/core/change/rollout"
-	"github.com/muster-hq/muster/core/tenant/access"
-	"github.com/muster-hq/muster/core/tenant/account"
+	"github.com/muster-hq/muster/core/change/workflow"
+	"github.com/muster-hq/muster/core/comodit"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 func jobEndpoints() map[string]endpoint {
-	all := objects[model.JobRow, model.Job, *model.JobRow]{
-		read:    model.PermView,
-		change:  model.PermOperate,
-		secrets: noSecrets,
-		doc: func(_ *call, r state.Reader, _ scope, row *model.JobRow) model.Job {
-			doc := jobs.Doc(r, row)
-			doc.OwnerMark = model.OwnerMark{Owner: account.ActorName(r, row.Actor), OwnerProblem: access.JobReason(r, row)}
+	jobs := viewObjects(comodit.Jobs, model.WithAction,
+		func(_ *call, r state.Reader, _ scope, w *model.WorkflowRow) spec.Job {
+			doc := comodit.Job(r, w)
+			doc.OwnerMark = scheduleOwner(r, w)
 			return doc
 		},
-		create: func(c *call, tx *state.Tx, at scope, doc model.Job) (*model.JobRow, error) {
-			j, err := jobs.Create(tx, at.org.ID, doc, c.caller.asActor())
-			return checkedJob(c, tx, j, err)
-		},
-		update: func(c *call, tx *state.Tx, at scope, _ string) (*model.JobRow, error) {
-			j, err := jobs.Update(tx, at.org.ID, c.params["job"], c.body, c.caller.asActor())
-			return checkedJob(c, tx, j, err)
-		},
-		remove: jobs.Delete,
-	}.endpoints()
+		func(c *call, tx *state.Tx, w *model.WorkflowRow, doc spec.Job) (*model.WorkflowRow, error) {
+			return comodit.PutJob(tx, w, doc, workflowCaller(c))
+		})
+	jobs.remove = comodit.DeleteJob
+	jobs.clone = nil
 
+	all := jobs.endpoints()
 	all["jobs.run"] = endpoint{need: model.PermOperate, secrets: noSecrets, ownWait: true, newSteps: jobRunSteps}
-	all["schedule.show"] = endpoint{need: model.PermView, secrets: noSecrets, run: showSchedule}
 	return all
-}
-
-// checkedJob returns a job that was just written, or an error if the caller could not run it now.
-func checkedJob(c *call, tx *state.Tx, j *model.JobRow, err error) (*model.JobRow, error) {
-	if err != nil {
-		return nil, err
-	}
-
-	return j, jobs.Check(tx, j, jobWorld(c))
-}
-
-// showSchedule returns the next five times at which a workflow with the query's schedule would run.
-func showSchedule(c *call, view *state.View, _ scope) (any, error) {
-	times, err := jobs.NextRuns(c.query.Get("schedule"), c.query.Get("at"), view.Now(), 5)
-	if err != nil {
-		return nil, err
-	}
-
-	runs := []string{}
-	for _, t := range times {
-		runs = append(runs, model.FormatTime(t))
-	}
-
-	return spec.Schedule{Runs: runs}, nil
 }
 
 // jobRun is a request that runs a job now. Its transaction records what the job started, so that the response can wait
 // for it. That is a rollout on a selection of hosts, a run of a pipeline, or changes on one host.
 type jobRun struct {
-	job     *model.JobRow // as it is after the run has started
-	hostID  string        // the job's single target, if it has one
-	skipped bool          // the selector of the job's orchestration matched no host
+	job     *model.WorkflowRow // as it is after the run has started
+	hostID  string             // the job's single target, if it has one
+	skipped bool               // the selector of the job's orchestration matched no host
 }
 
 func jobRunSteps() steps {
@@ -79,22 +46,22 @@ func jobRunSteps() steps {
 // starting an orchestration or a pipeline. start only queues that work, and
 // records in j what await needs in order to wait for it after the commit.
 func (j *jobRun) start(c *call, tx *state.Tx, at scope) (any, error) {
-	row, err := jobs.ByName(tx, at.org.ID, c.params["job"])
+	row, err := comodit.Jobs.Find(tx, at.org.ID, c.params["job"])
 	if err != nil {
 		return nil, err
 	}
 
 	// The transaction may be repeated, so discard the host from an earlier run. Only a job for a single host has a target.
 	j.hostID = ""
-	if h := jobs.Target(tx, row); h != nil {
+	if h, err := workflow.HostOf(tx, row); err == nil {
 		j.hostID = h.ID
 	}
 
-	if j.job, err = startJob(c, tx, at, row); err != nil {
+	if j.job, err = startScheduled(c, tx, at, row); err != nil {
 		return nil, err
 	}
 
-	j.skipped = c.rollout == nil && model.JobAction(row.Document.Action) == model.JobRunOrchestration
+	j.skipped = !row.ActsOnOneHost() && j.job.Schedule.LastRunID() == ""
 	return spec.JobResult{Done: true}, nil
 }
 
@@ -114,7 +81,7 @@ func (j *jobRun) await(c *call) (any, error) {
 		selectionRollout = c.rollout
 	}
 
-	hasWork := selectionRollout != nil || j.job.StagedRun != "" || j.hostID != ""
+	hasWork := selectionRollout != nil || j.job.Schedule.StagedRun != "" || j.hostID != ""
 	if !c.flag("wait", false) || !hasWork {
 		return spec.JobResult{Done: true}, nil
 	}
@@ -151,10 +118,24 @@ func (j *jobRun) result(view *state.View, selectionRollout *model.RolloutRow) (r
 		return spec.JobResult{Done: true, Rollout: ro.ID, Result: current}, current != model.RolloutRunning
 	}
 
-	if j.job.StagedRun != "" {
-		current, _ := rollout.StagedStateOf(view, j.job.OrgID, j.job.StagedRun)
+	if j.job.Schedule.StagedRun != "" {
+		current, _ := rollout.StagedStateOf(view, j.job.OrgID, j.job.Schedule.StagedRun)
 		return spec.JobResult{Done: true, Result: current}, current != model.RolloutRunning
 	}
 
-	return spec.JobResult{Done: true}, !jobs.Busy(view, j.hostID)
+	return spec.JobResult{Done: true}, !isHostBusy(view, j.hostID)
+}
+
+// isHostBusy reports whether a host has unfinished changes, or a driver is working on its machine.
+func isHostBusy(r state.Reader, hostID string) bool {
+	i, ok := state.Get[model.MachineRow](r, hostID)
+	if !ok {
+		return false
+	}
+
+	if w, ok := state.Get[model.MachineWork](r, i.ID); ok && w.Blocks() {
+		return true
+	}
+
+	return state.Any[model.Change](r, model.OpenChangesOf(hostID))
 }

@@ -2,11 +2,10 @@ package api
 
 import (
 	"maps"
-	"slices"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/document"
-	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/comodit"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -14,35 +13,25 @@ import (
 // pipelineEndpoints returns the endpoints that define, run and control pipelines. A pipeline runs orchestrations and
 // webhooks in stages. ComodIT calls its runs contexts.
 func pipelineEndpoints() map[string]endpoint {
-	all := objects[model.PipelineRow, model.Pipeline, *model.PipelineRow]{
-		read:    model.PermView,
-		change:  model.PermOperate,
-		secrets: noSecrets,
-		doc: func(_ *call, r state.Reader, _ scope, row *model.PipelineRow) model.Pipeline {
-			return document.Pipeline(r, row)
+	all := viewObjects(comodit.Pipelines, model.WithStages,
+		func(_ *call, r state.Reader, _ scope, w *model.WorkflowRow) spec.Pipeline {
+			return comodit.Pipeline(r, w)
 		},
-		create:  created(orchestrate.CreatePipeline),
-		update:  updated(orchestrate.UpdatePipeline),
-		remove:  orchestrate.DeletePipeline,
-		copying: model.PermOperate,
-		clone:   orchestrate.ClonePipeline,
-	}.endpoints()
+		func(_ *call, tx *state.Tx, w *model.WorkflowRow, doc spec.Pipeline) (*model.WorkflowRow, error) {
+			return comodit.PutPipeline(tx, w, doc)
+		}).endpoints()
 
-	all["pipelines.run"] = acting(model.PermOperate, noSecrets, withPipeline(runPipeline))
-	all["pipelines.contexts.list"] = reading(model.PermView, noSecrets,
-		withPipeline(func(c *call, r state.Reader, at scope, p *model.PipelineRow) (any, error) {
-			return list(c.rolloutViewer(r, at).PipelineContexts(p.ID)), nil
-		}))
-
+	all["pipelines.run"] = acting(model.PermOperate, noSecrets, inView(comodit.Pipelines, runPipeline))
+	all["pipelines.contexts.list"] = listContexts(comodit.Pipelines, comodit.PipelineContext)
 	all["pipelines.contexts.show"] = reading(model.PermView, noSecrets,
-		withPipeline(func(c *call, r state.Reader, at scope, p *model.PipelineRow) (any, error) {
+		inView(comodit.Pipelines, func(c *call, r state.Reader, at scope, p *model.WorkflowRow) (any, error) {
 			viewer := c.rolloutViewer(r, at)
 			run, err := viewer.GetStagedRun(p.ID, c.params["ctx"])
 			if err != nil {
 				return nil, err
 			}
 
-			return viewer.PipelineContext(run), nil
+			return pipelineContext(viewer, run), nil
 		}))
 
 	addControls(all, "pipelines.contexts.", model.PermOperate, controlPipeline)
@@ -51,27 +40,13 @@ func pipelineEndpoints() map[string]endpoint {
 	return all
 }
 
-// withPipeline calls f with the pipeline that the path names.
-func withPipeline[R state.Reader](
-	f func(c *call, r R, at scope, p *model.PipelineRow) (any, error),
-) func(c *call, r R, at scope) (any, error) {
-	return func(c *call, r R, at scope) (any, error) {
-		p, err := lookup.ByName[model.PipelineRow](r, at.org.ID, c.params["pipe"])
-		if err != nil {
-			return nil, err
-		}
-
-		return f(c, r, at, p)
-	}
-}
-
-func runPipeline(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (any, error) {
+func runPipeline(c *call, tx *state.Tx, at scope, p *model.WorkflowRow) (any, error) {
 	run, err := startStages(c, tx, at, p)
 	if err != nil {
 		return nil, err
 	}
 
-	return c.rolloutViewer(tx.Untracked(), at).PipelineContext(run), nil
+	return pipelineContext(c.rolloutViewer(tx.Untracked(), at), run), nil
 }
 
 // controlPipeline applies a verb, such as pause or resume, to the pipeline run in the path, and returns the run's
@@ -80,7 +55,7 @@ func runPipeline(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (any, er
 // A pipeline runs orchestrations and webhooks in stages. It returns a Forbidden error if the caller may not apply the
 // verb.
 func controlPipeline(c *call, tx *state.Tx, at scope, verb string) (any, error) {
-	p, err := lookup.ByName[model.PipelineRow](tx, at.org.ID, c.params["pipe"])
+	p, err := comodit.Pipelines.Find(tx, at.org.ID, c.params["pipe"])
 	if err != nil {
 		return nil, err
 	}
@@ -95,172 +70,53 @@ func controlPipeline(c *call, tx *state.Tx, at scope, verb string) (any, error) 
 	}
 
 	// These reads only build the response, so they need not conflict with concurrent writes.
-	return c.rolloutViewer(tx.Untracked(), at).PipelineContext(run), nil
+	return pipelineContext(c.rolloutViewer(tx.Untracked(), at), run), nil
 }
 
-// pipelineParts describes the stages of a pipeline, or the steps of a stage. Their endpoints edit the document of the
-// pipeline.
-type pipelineParts[D any] struct {
-	param  string                                         // path parameter, "stage" or "step"
-	all    func(c *call, p *model.Pipeline) (*[]D, error) // returns the parts that the path names
-	fields func(*D) (name string, order *int, owner *string)
-	owner  string // path parameter that names the enclosing pipeline or stage
+func pipelineContext(v rollout.Viewer, run *model.StagedRunRow) spec.PipelineContext {
+	return comodit.PipelineContext(v, v.StagedSummary(run))
 }
 
-func stageParts() pipelineParts[model.Stage] {
-	return pipelineParts[model.Stage]{
-		param:  "stage",
-		owner:  "pipe",
-		all:    func(_ *call, p *model.Pipeline) (*[]model.Stage, error) { return &p.Stages, nil },
-		fields: func(s *model.Stage) (string, *int, *string) { return s.Name, &s.Order, &s.Pipeline },
-	}
-}
-
-func stepParts() pipelineParts[model.Step] {
-	return pipelineParts[model.Step]{
-		param: "step",
-		owner: "stage",
-		all: func(c *call, p *model.Pipeline) (*[]model.Step, error) {
-			i, err := stageParts().index(p.Stages, c.params["stage"])
-			if err != nil {
-				return nil, err
+// stageParts describes the stages of a pipeline.
+func stageParts() workflowParts[spec.Stage] {
+	return workflowParts[spec.Stage]{
+		view:  comodit.Pipelines,
+		param: "stage",
+		name:  func(stage spec.Stage) string { return stage.Name },
+		after: func(last spec.Stage) spec.Stage { return spec.Stage{Order: comodit.OrderAfter(last.Order)} },
+		list: func(_ *call, r state.Reader, w *model.WorkflowRow) ([]spec.Stage, error) {
+			doc := comodit.Pipeline(r, w)
+			for i := range doc.Stages {
+				doc.Stages[i].Pipeline = doc.Name
 			}
 
-			return &p.Stages[i].Steps, nil
+			return doc.Stages, nil
 		},
-		fields: func(s *model.Step) (string, *int, *string) { return s.Name, &s.Order, &s.Stage },
+		put: func(_ *call, tx *state.Tx, w *model.WorkflowRow, stages []spec.Stage) (*model.WorkflowRow, error) {
+			return comodit.PutPipeline(tx, w, spec.Pipeline{Name: w.ComoditName(), Description: w.Description, Stages: stages})
+		},
 	}
 }
 
-// index returns the position of the stage or step with a name, or a NotFound error.
-func (k pipelineParts[D]) index(parts []D, name string) (int, error) {
-	i := slices.IndexFunc(parts, func(part D) bool {
-		own, _, _ := k.fields(&part)
-		return own == name
-	})
-
-	if i < 0 {
-		return 0, model.Errorf(model.NotFound, "there is no %s %.80q", k.param, name)
-	}
-
-	return i, nil
-}
-
-// shown returns the parts that the path names, each with the name of its owner.
-func (k pipelineParts[D]) shown(c *call, r state.Reader, p *model.PipelineRow) ([]D, error) {
-	doc := document.Pipeline(r, p)
-	parts, err := k.all(c, &doc)
-	if err != nil {
-		return nil, err
-	}
-
-	for i := range *parts {
-		_, _, owner := k.fields(&(*parts)[i])
-		*owner = c.params[k.owner]
-	}
-
-	return *parts, nil
-}
-
-func (k pipelineParts[D]) show(c *call, r state.Reader, p *model.PipelineRow, name string) (any, error) {
-	parts, err := k.shown(c, r, p)
-	if err != nil {
-		return nil, err
-	}
-
-	i, err := k.index(parts, name)
-	if err != nil {
-		return nil, err
-	}
-
-	return parts[i], nil
-}
-
-// editing returns a handler that applies edit to the stages or steps in the path and stores the pipeline. edit returns
-// the name of the part to respond with, or "" for an empty response.
-func (k pipelineParts[D]) editing(edit func(c *call, parts *[]D) (string, error)) writeFunc {
-	return withPipeline(func(c *call, tx *state.Tx, _ scope, p *model.PipelineRow) (any, error) {
-		var name string
-		p, err := orchestrate.EditPipeline(tx, p.OrgID, p.ID, func(doc *model.Pipeline) error {
-			parts, err := k.all(c, doc)
-			if err != nil {
-				return err
+// stepParts describes the steps of the stage in the path.
+func stepParts() workflowParts[spec.Step] {
+	return workflowParts[spec.Step]{
+		view:  comodit.Pipelines,
+		param: "step",
+		name:  func(step spec.Step) string { return step.Name },
+		after: func(last spec.Step) spec.Step { return spec.Step{Order: comodit.OrderAfter(last.Order)} },
+		list: func(c *call, r state.Reader, w *model.WorkflowRow) ([]spec.Step, error) {
+			stage, err := stageParts().get(c, r, w, c.params["stage"])
+			for i := range stage.Steps {
+				stage.Steps[i].Stage = stage.Name
 			}
 
-			name, err = edit(c, parts)
-			return err
-		})
-		if err != nil || name == "" {
-			return nil, err
-		}
-
-		return k.show(c, tx, p, name)
-	})
-}
-
-// create adds the part in the body. Without an order it runs last.
-func (k pipelineParts[D]) create(c *call, parts *[]D) (string, error) {
-	part, err := model.Decode[D](c.body)
-	if err != nil {
-		return "", err
-	}
-
-	name, order, _ := k.fields(&part)
-	if _, err := k.index(*parts, name); err == nil {
-		return "", model.NameTaken(k.param, name)
-	}
-
-	if n := len(*parts); n > 0 && !model.Sends(c.body, "order") {
-		_, last, _ := k.fields(&(*parts)[n-1])
-		*order = max(*last, *last+1) // max guards against overflow
-	}
-
-	*parts = append(*parts, part)
-	return name, nil
-}
-
-func (k pipelineParts[D]) update(c *call, parts *[]D) (string, error) {
-	i, err := k.index(*parts, c.params[k.param])
-	if err != nil {
-		return "", err
-	}
-
-	part, err := model.Merge((*parts)[i], c.body)
-	if err != nil {
-		return "", err
-	}
-
-	name, _, _ := k.fields(&part)
-	if other, err := k.index(*parts, name); err == nil && other != i {
-		return "", model.NameTaken(k.param, name)
-	}
-
-	(*parts)[i] = part
-	return name, nil
-}
-
-func (k pipelineParts[D]) remove(c *call, parts *[]D) (string, error) {
-	i, err := k.index(*parts, c.params[k.param])
-	if err == nil {
-		*parts = slices.Delete(*parts, i, i+1)
-	}
-
-	return "", err
-}
-
-func (k pipelineParts[D]) endpoints(route string) map[string]endpoint {
-	return map[string]endpoint{
-		route + ".list": reading(model.PermView, noSecrets,
-			withPipeline(func(c *call, r state.Reader, _ scope, p *model.PipelineRow) (any, error) {
-				parts, err := k.shown(c, r, p)
-				return list(parts), err
-			})),
-		route + ".show": reading(model.PermView, noSecrets,
-			withPipeline(func(c *call, r state.Reader, _ scope, p *model.PipelineRow) (any, error) {
-				return k.show(c, r, p, c.params[k.param])
-			})),
-		route + ".create": creating(model.PermOperate, noSecrets, k.editing(k.create)),
-		route + ".update": changing(model.PermOperate, noSecrets, k.editing(k.update)),
-		route + ".delete": acting(model.PermOperate, noSecrets, k.editing(k.remove)),
+			return stage.Steps, err
+		},
+		put: func(c *call, tx *state.Tx, w *model.WorkflowRow, steps []spec.Step) (*model.WorkflowRow, error) {
+			doc := comodit.Pipeline(tx, w)
+			doc.Stages[stageParts().index(doc.Stages, c.params["stage"])].Steps = steps // list has found the stage
+			return comodit.PutPipeline(tx, w, doc)
+		},
 	}
 }

@@ -200,7 +200,7 @@ func endpoints() map[string]endpoint {
 		accountEndpoints(), oidcEndpoints(), invitationEndpoints(), organizationEndpoints(), groupEndpoints(),
 		keyEndpoints(), offboardEndpoints(), settingEndpoints(), shareEndpoints(), environmentEndpoints(),
 		fleetEndpoints(),
-		discoveryEndpoints(), factReviewEndpoints(), orchestrationRunEndpoints(), pipelineEndpoints(),
+		discoveryEndpoints(), factReviewEndpoints(),
 		sshEndpoints(),
 		loginPolicyEndpoints(),
 		tenantEndpoints(),
@@ -214,8 +214,8 @@ func endpoints() map[string]endpoint {
 		bootEndpoints(), consoleEndpoints(), driftResolutionEndpoints(),
 		platformEndpoints(), imageEndpoints(), platformObjectEndpoints(), distributionEndpoints(), flavorEndpoints(),
 		attachmentEndpoints(), linkEndpoints(), hostgroupEndpoints(), roleEndpoints(),
-		orchestrationEndpoints(), orchestrationHandlerEndpoints(), workflowEndpoints(),
-		definitionEndpoints(), webhookEndpoints(), jobEndpoints(), agentEndpoints(), driftEndpoints(),
+		workflowEndpoints(), comoditWorkflowEndpoints(),
+		definitionEndpoints(), webhookEndpoints(), agentEndpoints(), driftEndpoints(),
 	} {
 		maps.Copy(all, group)
 	}
@@ -223,7 +223,7 @@ func endpoints() map[string]endpoint {
 	warnOfUnappliedTypes(all)
 
 	// A rename is an update with another name; their paths differ only in the final slash.
-	for _, t := range model.Types() {
+	for _, t := range spec.Types() {
 		all[t.Route+".rename"] = all[t.Route+".update"]
 	}
 

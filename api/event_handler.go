@@ -223,10 +223,10 @@ func (f *eventReader) number(view *state.View, events []state.Event, skip uint64
 			Cursor:       position.String(),
 			Time:         model.FormatTime(e.Time),
 			Organization: orgName(view, e.Org),
-			Kind:         model.ShownKind(e.Kind),
+			Kind:         e.Kind,
 			Object:       e.Object,
 			Actor:        e.Actor,
-			Path:         model.ShownPath(e.Kind, lookup.EventPath(view, e)),
+			Path:         lookup.EventPath(view, e),
 			Waiting:      waitingOf(view, e),
 			EventNote:    model.ParseEventNote(e.Note),
 		})

@@ -183,7 +183,7 @@ func sensitiveTables() []string {
 	return []string{
 		(*model.GroupRow)(nil).Table(), (*model.InvitationRow)(nil).Table(), (*model.ApplicationKeyRow)(nil).Table(),
 		(*model.EnrollToken)(nil).Table(), (*model.DiscoveryRow)(nil).Table(), (*model.ShareRow)(nil).Table(),
-		(*model.JobRow)(nil).Table(), (*model.OrchestrationRow)(nil).Table(), (*model.PipelineRow)(nil).Table(),
+		(*model.WorkflowRow)(nil).Table(),
 	}
 }
 

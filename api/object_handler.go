@@ -1,6 +1,7 @@
 package api
 
 import (
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -26,13 +27,24 @@ type objects[T, D any, P interface {
 	copying model.Permission            // the action needed to clone an object with its secret settings
 	clone   func(tx *state.Tx, orgID, id, name string) (*T, error)
 	lock    func(tx *state.Tx, orgID, id string, locked bool) error
+
+	// These are set only if the objects are a view of some of the table's rows.
+	typeName string
+	find     func(r state.Reader, ownerID, name string) (*T, error)
+	list     func(r state.Reader, ownerID string) []*T
 }
 
 // endpoints returns the endpoints that list, show, create, update and delete objects of the type, by route name. It
 // adds those for cloning and locking if the type supports them.
 func (o objects[T, D, P]) endpoints() map[string]endpoint {
-	// The row's table has the name of its model.Type, which provides the route names and the path parameter.
-	t, _ := model.TypeNamed(P(nil).Table())
+	if o.typeName == "" {
+		o.typeName = P(nil).Table()
+		o.find = lookup.ByName[T, P]
+		o.list = lookup.All[T, P]
+	}
+
+	// The type provides the route names and the path parameter.
+	t, _ := spec.TypeNamed(o.typeName)
 
 	// If the list is filtered by object, anyone who can see the owner may request it.
 	listNeed := o.read
@@ -83,7 +95,7 @@ func (o objects[T, D, P]) document(c *call, r state.Reader, at scope, row *T) D 
 
 func (o objects[T, D, P]) handleList(c *call, r state.Reader, at scope) (any, error) {
 	docs := []D{}
-	for _, row := range lookup.All[T, P](r, o.ownerID(at)) {
+	for _, row := range o.list(r, o.ownerID(at)) {
 		if o.sees == nil || o.sees(at, row) {
 			docs = append(docs, o.document(c, r, at, row))
 		}
@@ -94,7 +106,7 @@ func (o objects[T, D, P]) handleList(c *call, r state.Reader, at scope) (any, er
 
 func (o objects[T, D, P]) showHandler(t model.Type) readFunc {
 	return func(c *call, r state.Reader, at scope) (any, error) {
-		row, err := lookup.ByName[T, P](r, o.ownerID(at), c.params[t.Param])
+		row, err := o.find(r, o.ownerID(at), c.params[t.Param])
 		if err != nil {
 			return nil, err
 		}
@@ -116,7 +128,7 @@ func (o objects[T, D, P]) handleCreate(c *call, tx *state.Tx, at scope, doc D) (
 // response is that row's document.
 func (o objects[T, D, P]) writeHandler(t model.Type, change objectChange[T]) writeFunc {
 	return func(c *call, tx *state.Tx, at scope) (any, error) {
-		row, err := lookup.ByName[T, P](tx, o.ownerID(at), c.params[t.Param])
+		row, err := o.find(tx, o.ownerID(at), c.params[t.Param])
 		if err != nil {
 			return nil, err
 		}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/comodit"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -20,7 +21,7 @@ type publicText struct {
 	text  string
 }
 
-// checkPublicTexts returns an Invalid error if a request puts a secret into a health check, a job or an orchestration.
+// checkPublicTexts returns an Invalid error if a request puts a secret into a health check or a workflow.
 // It looks only for the values that the caller may know, because the error would otherwise confirm a guess.
 func checkPublicTexts(c *call, tx *state.Tx, at scope) error {
 	if at.org == nil || c.partOfSite {
@@ -28,8 +29,7 @@ func checkPublicTexts(c *call, tx *state.Tx, at scope) error {
 	}
 
 	texts := slices.Concat(
-		newTexts(tx, textsOfJob),
-		newTexts(tx, textsOfOrchestration),
+		newTexts(tx, textsOfWorkflow),
 		newTexts(tx, func(env *model.EnvironmentRow) []publicText { return textsOfCheck(env.Waves.Check) }),
 		newTexts(tx, func(org *model.OrganizationRow) []publicText { return textsOfCheck(org.Waves.Check) }),
 		textsOfCheck(c.query.Get("check")))
@@ -151,19 +151,15 @@ func textsOfCommand(place string, command model.HostCommand) []publicText {
 	return []publicText{{place: place, text: strings.Join(command.Argv, " ") + "\n" + command.Script}}
 }
 
-func textsOfOrchestration(orchestration *model.OrchestrationRow) []publicText {
-	texts := textsOfCheck(orchestration.Waves.Check)
-	for _, op := range orchestration.Operations {
-		texts = append(texts, textsOfCommand("a step of workflow "+orchestration.Name, op.HostCommand)...)
+func textsOfWorkflow(w *model.WorkflowRow) []publicText {
+	texts := textsOfCheck(w.Waves.Check)
+	for _, op := range w.Operations {
+		texts = append(texts, textsOfCommand("a step of "+w.Title(), op.HostCommand)...)
+	}
+
+	if arguments := comodit.Arguments(w); arguments != "" {
+		texts = append(texts, publicText{place: "an argument of " + w.Title(), text: arguments})
 	}
 
 	return texts
-}
-
-func textsOfJob(job *model.JobRow) []publicText {
-	if !job.Document.OperationArguments() {
-		return nil
-	}
-
-	return []publicText{{place: "an argument of job " + job.Name, text: string(job.Document.Operation)}}
 }

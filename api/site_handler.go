@@ -259,9 +259,8 @@ func describeApply(c *call, tx *state.Tx, doc model.SiteRequest) {
 // warnOfSiteEdits makes the endpoints that change what a site can declare warn if a site owns the changed object
 // or setting.
 func warnOfSiteEdits(all map[string]endpoint) {
-	// ComodIT's routes edit the rows of workflows.
-	routes := []string{"files", "parameters", "thumb", "trees", "host.instance", "(orchestrations|pipelines|jobs)(\\..*)?"}
-	for _, t := range model.SiteTypes() {
+	routes := []string{"files", "parameters", "thumb", "trees", "host.instance", comoditWorkflowRoutes}
+	for _, t := range model.Types() {
 		if !t.Local && t.Owner != "" {
 			routes = append(routes, t.Route)
 		}

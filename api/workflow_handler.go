@@ -1,11 +1,12 @@
 package api
 
 import (
-	"cmp"
 	"slices"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/change/workflow"
+	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/core/tenant/account"
@@ -13,46 +14,56 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxHistory is how many runs of a workflow are listed.
-const maxHistory = 100
-
-// workflowEndpoints returns the endpoints that define and run workflows. They write the same rows as the endpoints for
-// orchestrations, pipelines and jobs, so checkWrittenRows enforces the same permissions.
+// workflowEndpoints returns the endpoints that define and run workflows.
 func workflowEndpoints() map[string]endpoint {
-	run := acting(model.PermOperate, noSecrets, withWorkflow(runWorkflow))
-	return map[string]endpoint{
-		"workflows.list":   reading(model.PermView, noSecrets, listWorkflows),
-		"workflows.create": creating(model.PermOperate, noSecrets, withBody(createWorkflow)),
-		"workflows.show": reading(model.PermView, noSecrets,
-			withWorkflow(func(c *call, r state.Reader, at scope, w workflow.Rows) (any, error) {
-				return workflowDoc(c, r, at, w), nil
-			})),
-		"workflows.update": changing(model.PermOperate, noSecrets, withWorkflow(updateWorkflow)),
-		"workflows.delete": acting(model.PermOperate, noSecrets,
-			withWorkflow(func(_ *call, tx *state.Tx, _ scope, w workflow.Rows) (any, error) {
-				return nil, workflow.Delete(tx, w)
-			})),
-		"workflows.run":      run,
-		"host.workflows.run": run,
-		"workflows.runs.list": reading(model.PermView, noSecrets,
-			withWorkflow(func(c *call, r state.Reader, at scope, w workflow.Rows) (any, error) {
-				return list(workflow.History(c.rolloutViewer(r, at), w, maxHistory)), nil
-			})),
+	all := objects[model.WorkflowRow, model.Workflow, *model.WorkflowRow]{
+		read:    model.PermView,
+		change:  model.PermOperate,
+		secrets: noSecrets,
+		doc:     workflowDoc,
+		create:  createWorkflow,
+		update:  updateWorkflow,
+		remove:  workflow.Delete,
+	}.endpoints()
 
-		// Whoever may run a workflow on one host can follow that run, but does not learn which workflows exist.
-		"workflows.runs.show": reading(model.PermVisit, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			w, _ := workflow.Find(r, at.org.ID, c.params["workflow"]) // a missing workflow has no runs
-			return workflow.GetRun(c.rolloutViewer(r, at), w, c.params["run"])
-		}),
+	all["schedule.show"] = endpoint{need: model.PermView, secrets: noSecrets, run: showSchedule}
+	all["workflows.run"] = acting(model.PermOperate, noSecrets, withWorkflow(runWorkflow))
+	all["host.workflows.run"] = all["workflows.run"]
+	all["workflows.runs.list"] = reading(model.PermView, noSecrets,
+		withWorkflow(func(c *call, r state.Reader, at scope, w *model.WorkflowRow) (any, error) {
+			return list(workflow.History(c.rolloutViewer(r, at), w, rollout.MaxListedRuns)), nil
+		}))
+
+	// Whoever may run a workflow on one host can follow that run, but does not learn which workflows exist.
+	all["workflows.runs.show"] = reading(model.PermVisit, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
+		w, err := lookup.ByName[model.WorkflowRow](r, at.org.ID, c.params["workflow"])
+		if err != nil {
+			return nil, rollout.ErrNoRun()
+		}
+
+		return workflow.GetRun(c.rolloutViewer(r, at), w, c.params["run"])
+	})
+
+	return all
+}
+
+// showSchedule returns the next times at which a workflow with the query's schedule would run.
+func showSchedule(c *call, view *state.View, _ scope) (any, error) {
+	schedule := model.Schedule{Cron: c.query.Get("schedule"), At: c.query.Get("at"), LastRun: view.Now()}
+	if err := model.ValidateSchedule(schedule.Cron, "at", schedule.At, ""); err != nil {
+		return nil, err
 	}
+
+	schedule.Next = schedule.NextRun(view.Now())
+	return spec.Schedule{Runs: schedule.Upcoming()}, nil
 }
 
 // withWorkflow calls f with the workflow that the path names.
 func withWorkflow[R state.Reader](
-	f func(c *call, r R, at scope, w workflow.Rows) (any, error),
+	f func(c *call, r R, at scope, w *model.WorkflowRow) (any, error),
 ) func(c *call, r R, at scope) (any, error) {
 	return func(c *call, r R, at scope) (any, error) {
-		w, err := workflow.Find(r, at.org.ID, c.params["workflow"])
+		w, err := lookup.ByName[model.WorkflowRow](r, at.org.ID, c.params["workflow"])
 		if err != nil {
 			return nil, err
 		}
@@ -61,11 +72,11 @@ func withWorkflow[R state.Reader](
 	}
 }
 
-func workflowDoc(c *call, r state.Reader, at scope, w workflow.Rows) model.Workflow {
-	doc := workflow.Doc(r, w)
-	doc.Site = lookup.SiteOf(r, at.org.ID, doc.UUID)
-	if w.Job != nil {
-		doc.OwnerMark = model.OwnerMark{Owner: account.ActorName(r, w.Job.Actor), OwnerProblem: access.JobReason(r, w.Job)}
+func workflowDoc(c *call, r state.Reader, at scope, w *model.WorkflowRow) model.Workflow {
+	doc := document.Workflow(r, w)
+	if w.HasSchedule() {
+		doc.NextRuns = w.Schedule.Upcoming()
+		doc.OwnerMark = scheduleOwner(r, w)
 	}
 
 	// If r is a transaction, the progress of a run must not conflict with it.
@@ -76,43 +87,36 @@ func workflowDoc(c *call, r state.Reader, at scope, w workflow.Rows) model.Workf
 	return doc
 }
 
-func listWorkflows(c *call, r state.Reader, at scope) (any, error) {
-	docs := []model.Workflow{}
-	for _, w := range workflow.List(r, at.org.ID) {
-		docs = append(docs, workflowDoc(c, r, at, w))
-	}
-
-	return list(docs), nil
+func scheduleOwner(r state.Reader, w *model.WorkflowRow) model.OwnerMark {
+	return model.OwnerMark{Owner: account.ActorName(r, w.Schedule.OwnedBy), OwnerProblem: access.ScheduleReason(r, w)}
 }
 
-func workflowEditor(c *call, at scope) workflow.Editor {
-	return workflow.Editor{
-		Actor:   c.caller.asActor(),
-		Jobs:    jobWorld(c),
-		IsAdmin: at.permissions.Has(model.PermAdmin),
-		IsSite:  c.partOfSite,
-	}
+func workflowCaller(c *call) workflow.Caller {
+	return workflow.Caller{Actor: c.caller.asActor(), World: c.rolloutServices(), IsSite: c.partOfSite}
 }
 
-func createWorkflow(c *call, tx *state.Tx, at scope, doc model.Workflow) (any, error) {
-	w, err := workflowEditor(c, at).Create(tx, at.org.ID, doc)
+func createWorkflow(c *call, tx *state.Tx, at scope, doc model.Workflow) (*model.WorkflowRow, error) {
+	w, err := workflow.Create(tx, at.org.ID, doc, workflowCaller(c))
 	if err != nil {
 		return nil, err
 	}
 
-	doc = workflowDoc(c, tx, at, w)
-	return doc, checkSelectors(c, tx, at, model.Workflow{}, doc)
+	return w, checkSelectors(c, tx, at, model.Workflow{}, doc)
 }
 
-func updateWorkflow(c *call, tx *state.Tx, at scope, w workflow.Rows) (any, error) {
-	old := workflow.Doc(tx, w)
-	w, err := workflowEditor(c, at).Update(tx, w, c.body)
+func updateWorkflow(c *call, tx *state.Tx, at scope, id string) (*model.WorkflowRow, error) {
+	w, _ := state.Get[model.WorkflowRow](tx, id) // the endpoint has found it
+	old := document.Workflow(tx, w)
+	doc, err := model.Merge(old, c.body)
 	if err != nil {
 		return nil, err
 	}
 
-	doc := workflowDoc(c, tx, at, w)
-	return doc, checkSelectors(c, tx, at, old, doc)
+	if w, err = workflow.Replace(tx, w, doc, workflowCaller(c)); err != nil {
+		return nil, err
+	}
+
+	return w, checkSelectors(c, tx, at, old, doc)
 }
 
 // checkSelectors returns an Invalid error if a workflow gets a selector that its runs would refuse. A site is exempt,
@@ -150,30 +154,34 @@ func selectorsOf(doc model.Workflow) []string {
 
 // runWorkflow starts a run with the caller's permissions. The host in the path or the selector in the query replaces
 // the workflow's own hosts.
-func runWorkflow(c *call, tx *state.Tx, at scope, w workflow.Rows) (_ any, err error) {
+func runWorkflow(c *call, tx *state.Tx, at scope, w *model.WorkflowRow) (_ any, err error) {
 	query := c.query.Get("q")
+	hasOtherHosts := at.host != nil || query != ""
+	isScheduled := c.flag("scheduled", false)
 	switch {
 	case c.query.Has("q") && query == "":
 		return nil, model.Errorf(model.Invalid, "q is empty: specify a selector, or omit the parameter; nothing was done")
-	case w.Orchestration == nil && (at.host != nil || query != ""):
+	case isScheduled && (hasOtherHosts || !w.HasSchedule()):
+		return nil, model.Errorf(model.Invalid,
+			"scheduled requires a workflow with a schedule, and no other hosts: omit it; nothing was done")
+	case w.Kind != model.WithSteps && hasOtherHosts:
 		return nil, model.Errorf(model.Invalid,
 			"only a workflow with steps can run on other hosts than its own: omit the hosts; nothing was done")
 	}
 
 	var id string
 	switch {
-	case w.Orchestration != nil:
-		err = startSteps(c, tx, at, rollout.RunRequest{Orchestration: w.Orchestration, Selector: query})
-		id = rolloutID(c)
-	case w.Pipeline != nil:
-		var run *model.StagedRunRow
-		if run, err = startStages(c, tx, at, w.Pipeline); err == nil {
-			id = run.ID
+	case isScheduled || w.Kind == model.WithAction:
+		if w, err = startScheduled(c, tx, at, w); err == nil {
+			id = w.Schedule.LastRunID()
 		}
+	case w.Kind == model.WithSteps:
+		err = startSteps(c, tx, at, rollout.RunRequest{Workflow: w, Selector: query})
+		id = rolloutID(c)
 	default:
-		var job *model.JobRow
-		if job, err = startJob(c, tx, at, w.Job); err == nil {
-			id = cmp.Or(job.StagedRun, job.Rollout)
+		var run *model.StagedRunRow
+		if run, err = startStages(c, tx, at, w); err == nil {
+			id = run.ID
 		}
 	}
 
@@ -186,7 +194,7 @@ func runWorkflow(c *call, tx *state.Tx, at scope, w workflow.Rows) (_ any, err e
 		return run, nil
 	}
 
-	// A job of ComodIT's client has no rollout if it changes no host.
+	// An action or a scheduled run has no rollout if it changes no host.
 	now := model.FormatTime(tx.Now())
 	return model.WorkflowRun{
 		Workflow: w.Name,

@@ -3,29 +3,29 @@ package api
 import (
 	"errors"
 
-	"github.com/muster-hq/muster/core/change/jobs"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/change/workflow"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// startJob runs a job with the caller's permissions and the waves in the query, and returns its updated row.
-func startJob(c *call, tx *state.Tx, at scope, job *model.JobRow) (*model.JobRow, error) {
+// startScheduled runs a workflow as its schedule would, but with the caller's permissions and the waves in the query. It
+// returns the updated row.
+func startScheduled(c *call, tx *state.Tx, at scope, w *model.WorkflowRow) (*model.WorkflowRow, error) {
 	waves, err := parseWaves(c, tx.Before(), at)
 	if err != nil {
 		return nil, err
 	}
 
-	// An orchestration or a pipeline may plan changes for many hosts, so wait for the organization's share of the CPU.
-	if job.Document.RunsProcedure() {
+	// Steps and stages may plan changes for many hosts, so wait for the organization's share of the CPU.
+	if !w.ActsOnOneHost() {
 		state.Admit(tx, at.org.ID)
 	}
 
-	if c.rollout, c.selection, err = jobs.Run(tx, job.ID, c.caller.asActor(), waves, jobWorld(c)); err != nil {
-		return nil, err
-	}
-
-	return jobs.ByName(tx, at.org.ID, job.Name)
+	w = new(*w)
+	c.rollout, c.selection, err = workflow.Run(tx, w, c.caller.asActor(), waves, c.rolloutServices())
+	return w, err
 }
 
 // startSteps completes req with the caller, the host in the path and the waves in the query, and starts the run
@@ -76,20 +76,20 @@ func controlRun(c *call, tx *state.Tx, at scope, run *model.RolloutRow, verb str
 }
 
 // startStages starts a run of a pipeline with the caller's permissions.
-func startStages(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (*model.StagedRunRow, error) {
+func startStages(c *call, tx *state.Tx, at scope, w *model.WorkflowRow) (*model.StagedRunRow, error) {
 	if waves, err := parseWaves(c, tx.Before(), at); err != nil || waves != (model.Waves{}) {
 		return nil, rollout.ErrStagedWaves()
 	}
 
 	state.Admit(tx, at.org.ID)
-	req := rollout.StagedRequest{Pipeline: p, Author: c.caller.asActor()}
+	req := rollout.StagedRequest{Workflow: w, Author: c.caller.asActor()}
 	run, found, err := c.rolloutServices().StartStages(tx, req)
 	if err != nil {
 		return nil, err
 	}
 
 	c.selection = found
-	c.summary = "run " + run.ID + " of workflow " + p.Name
+	c.summary = "run " + run.ID + " of workflow " + w.Name
 	return run, nil
 }
 
@@ -123,7 +123,7 @@ type triggeredRuns struct {
 // triggerRuns starts the orchestrations that are triggered by the settings which a transaction has changed. If one
 // cannot run, the whole request fails. It must be called after beginRollout.
 func triggerRuns(c *call, tx *state.Tx, at scope) (err error) {
-	if at.org == nil || c.partOfSite || !c.flag("trigger_orchestration_handler", true) {
+	if at.org == nil || c.partOfSite || !c.flag(spec.ParamTriggerWorkflows, true) {
 		return nil
 	}
 
@@ -135,7 +135,7 @@ func triggerRuns(c *call, tx *state.Tx, at scope) (err error) {
 		}
 
 		const why = "the setting triggers a workflow that cannot run, " +
-			"so nothing was done (trigger_orchestration_handler=false leaves it out): "
+			"so nothing was done (" + spec.ParamTriggerWorkflows + "=false leaves it out): "
 		return &model.Error{
 			Code:     refused.Code,
 			Messages: append([]string{why + refused.Messages[0]}, refused.Messages[1:]...),

@@ -395,7 +395,7 @@ func deliverWrite(c *call, tx *state.Tx, at scope, value any) (_ any, err error)
 }
 
 // checkWrittenRows enforces the permissions that depend on which rows a transaction has written rather than
-// on its route. It also records the caller as the editor of jobs, orchestrations and pipelines, and as the owner of new
+// on its route. It also records the caller as the editor of workflows, and as the owner of new
 // credentials.
 func checkWrittenRows(c *call, tx *state.Tx, at scope) error {
 	if err := prepareSecrets(c, tx, at); err != nil {
@@ -414,7 +414,7 @@ func checkWrittenRows(c *call, tx *state.Tx, at scope) error {
 		return err
 	}
 
-	if err := at.checkProcedures(tx); err != nil {
+	if err := at.checkWorkflows(tx); err != nil {
 		return err
 	}
 

@@ -26,10 +26,10 @@ const (
 // Layout defines the paths of objects, from the object types.
 type Layout struct{ under map[string][]model.Type }
 
-// NewSiteLayout returns the layout of a site, which has workflows instead of orchestrations, pipelines and jobs.
+// NewSiteLayout returns the layout of a site.
 func NewSiteLayout() Layout {
 	l := Layout{map[string][]model.Type{}}
-	for _, t := range model.SiteTypes() {
+	for _, t := range model.Types() {
 		if !t.Local {
 			l.under[t.Owner] = append(l.under[t.Owner], t)
 		}

@@ -888,22 +888,22 @@ func (c *Client) SetRoleSettings(ctx context.Context, org string, role string, b
 // GetOrganizationSettingImpact returns the hosts and handlers that would be affected by changing a setting of the organization.
 //
 //	GET /organizations/{org}/settings/{key}/impact
-func (c *Client) GetOrganizationSettingImpact(ctx context.Context, org string, key string, opts ...Option) (model.SettingImpact, error) {
-	return result[model.SettingImpact](ctx, c.request("settings.impact.show", "organization", opts, org, key))
+func (c *Client) GetOrganizationSettingImpact(ctx context.Context, org string, key string, opts ...Option) (spec.SettingImpact, error) {
+	return result[spec.SettingImpact](ctx, c.request("settings.impact.show", "organization", opts, org, key))
 }
 
 // GetEnvironmentSettingImpact returns the hosts and handlers that would be affected by changing a setting of the environment.
 //
 //	GET /organizations/{org}/environments/{env}/settings/{key}/impact
-func (c *Client) GetEnvironmentSettingImpact(ctx context.Context, org string, env string, key string, opts ...Option) (model.SettingImpact, error) {
-	return result[model.SettingImpact](ctx, c.request("settings.impact.show", "environment", opts, org, env, key))
+func (c *Client) GetEnvironmentSettingImpact(ctx context.Context, org string, env string, key string, opts ...Option) (spec.SettingImpact, error) {
+	return result[spec.SettingImpact](ctx, c.request("settings.impact.show", "environment", opts, org, env, key))
 }
 
 // GetHostSettingImpact returns the hosts and handlers that would be affected by changing a setting of the host.
 //
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/settings/{key}/impact
-func (c *Client) GetHostSettingImpact(ctx context.Context, org string, env string, host string, key string, opts ...Option) (model.SettingImpact, error) {
-	return result[model.SettingImpact](ctx, c.request("settings.impact.show", "host", opts, org, env, host, key))
+func (c *Client) GetHostSettingImpact(ctx context.Context, org string, env string, host string, key string, opts ...Option) (spec.SettingImpact, error) {
+	return result[spec.SettingImpact](ctx, c.request("settings.impact.show", "host", opts, org, env, host, key))
 }
 
 // GetSettingTree returns the settings of an organization and of everything in it.
@@ -2285,15 +2285,15 @@ func (c *Client) UploadDistributionPicture(ctx context.Context, org string, dist
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-func (c *Client) ListJobs(ctx context.Context, org string, opts ...Option) ([]model.Job, error) {
-	return items[model.Job](ctx, c.request("jobs.list", "", opts, org))
+func (c *Client) ListJobs(ctx context.Context, org string, opts ...Option) ([]spec.Job, error) {
+	return items[spec.Job](ctx, c.request("jobs.list", "", opts, org))
 }
 
 // CreateJob creates the job in the body.
 //
 //	POST /organizations/{org}/jobs
-func (c *Client) CreateJob(ctx context.Context, org string, body model.Job, opts ...Option) (model.Job, error) {
-	return result[model.Job](ctx, c.request("jobs.create", "", opts, org).json(body))
+func (c *Client) CreateJob(ctx context.Context, org string, body spec.Job, opts ...Option) (spec.Job, error) {
+	return result[spec.Job](ctx, c.request("jobs.create", "", opts, org).json(body))
 }
 
 // GetJob returns one job.
@@ -2304,8 +2304,8 @@ func (c *Client) CreateJob(ctx context.Context, org string, body model.Job, opts
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-func (c *Client) GetJob(ctx context.Context, org string, job string, opts ...Option) (model.Job, error) {
-	return result[model.Job](ctx, c.request("jobs.show", "", opts, org, job))
+func (c *Client) GetJob(ctx context.Context, org string, job string, opts ...Option) (spec.Job, error) {
+	return result[spec.Job](ctx, c.request("jobs.show", "", opts, org, job))
 }
 
 // UpdateJob updates one job. Fields that the body omits stay unchanged.
@@ -2315,8 +2315,8 @@ func (c *Client) GetJob(ctx context.Context, org string, job string, opts ...Opt
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithObfuscate]: Mask secret values.
-func (c *Client) UpdateJob(ctx context.Context, org string, job string, body model.Job, opts ...Option) (model.Job, error) {
-	return result[model.Job](ctx, c.request("jobs.update", "", opts, org, job).json(body))
+func (c *Client) UpdateJob(ctx context.Context, org string, job string, body spec.Job, opts ...Option) (spec.Job, error) {
+	return result[spec.Job](ctx, c.request("jobs.update", "", opts, org, job).json(body))
 }
 
 // DeleteJob deletes one job.
@@ -2565,15 +2565,15 @@ func (c *Client) DeleteGit(ctx context.Context, org string, app string, git stri
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-func (c *Client) ListOrchestrations(ctx context.Context, org string, opts ...Option) ([]model.Orchestration, error) {
-	return items[model.Orchestration](ctx, c.request("orchestrations.list", "", opts, org))
+func (c *Client) ListOrchestrations(ctx context.Context, org string, opts ...Option) ([]spec.Orchestration, error) {
+	return items[spec.Orchestration](ctx, c.request("orchestrations.list", "", opts, org))
 }
 
 // CreateOrchestration creates the orchestration in the body.
 //
 //	POST /organizations/{org}/orchestrations
-func (c *Client) CreateOrchestration(ctx context.Context, org string, body model.Orchestration, opts ...Option) (model.Orchestration, error) {
-	return result[model.Orchestration](ctx, c.request("orchestrations.create", "", opts, org).json(body))
+func (c *Client) CreateOrchestration(ctx context.Context, org string, body spec.Orchestration, opts ...Option) (spec.Orchestration, error) {
+	return result[spec.Orchestration](ctx, c.request("orchestrations.create", "", opts, org).json(body))
 }
 
 // GetOrchestration returns one orchestration.
@@ -2584,8 +2584,8 @@ func (c *Client) CreateOrchestration(ctx context.Context, org string, body model
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-func (c *Client) GetOrchestration(ctx context.Context, org string, orch string, opts ...Option) (model.Orchestration, error) {
-	return result[model.Orchestration](ctx, c.request("orchestrations.show", "", opts, org, orch))
+func (c *Client) GetOrchestration(ctx context.Context, org string, orch string, opts ...Option) (spec.Orchestration, error) {
+	return result[spec.Orchestration](ctx, c.request("orchestrations.show", "", opts, org, orch))
 }
 
 // UpdateOrchestration updates one orchestration. Fields that the body omits stay unchanged.
@@ -2594,8 +2594,8 @@ func (c *Client) GetOrchestration(ctx context.Context, org string, orch string, 
 //
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
-func (c *Client) UpdateOrchestration(ctx context.Context, org string, orch string, body model.Orchestration, opts ...Option) (model.Orchestration, error) {
-	return result[model.Orchestration](ctx, c.request("orchestrations.update", "", opts, org, orch).json(body))
+func (c *Client) UpdateOrchestration(ctx context.Context, org string, orch string, body spec.Orchestration, opts ...Option) (spec.Orchestration, error) {
+	return result[spec.Orchestration](ctx, c.request("orchestrations.update", "", opts, org, orch).json(body))
 }
 
 // DeleteOrchestration deletes one orchestration.
@@ -2608,8 +2608,8 @@ func (c *Client) DeleteOrchestration(ctx context.Context, org string, orch strin
 // CloneOrchestration copies an orchestration.
 //
 //	PUT /organizations/{org}/orchestrations/{orch}/_clone
-func (c *Client) CloneOrchestration(ctx context.Context, org string, orch string, name string, opts ...Option) (model.Orchestration, error) {
-	return result[model.Orchestration](ctx, c.request("orchestrations.clone", "", opts, org, orch, name))
+func (c *Client) CloneOrchestration(ctx context.Context, org string, orch string, name string, opts ...Option) (spec.Orchestration, error) {
+	return result[spec.Orchestration](ctx, c.request("orchestrations.clone", "", opts, org, orch, name))
 }
 
 // RunOrchestration starts a run of an orchestration on its hosts.
@@ -2622,50 +2622,50 @@ func (c *Client) CloneOrchestration(ctx context.Context, org string, orch string
 //   - [WithCanary]: Host that receives the change before all others.
 //   - [WithCheck]: Shell command that must succeed on each host after the change. It is retried for up to 5 minutes.
 //   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
-func (c *Client) RunOrchestration(ctx context.Context, org string, orch string, opts ...Option) (model.OrchestrationContext, error) {
-	return result[model.OrchestrationContext](ctx, c.request("orchestrations.run", "", opts, org, orch))
+func (c *Client) RunOrchestration(ctx context.Context, org string, orch string, opts ...Option) (spec.OrchestrationContext, error) {
+	return result[spec.OrchestrationContext](ctx, c.request("orchestrations.run", "", opts, org, orch))
 }
 
 // ListOrchestrationContexts returns the last 100 runs of an orchestration, newest first.
 //
 //	GET /organizations/{org}/orchestrations/{orch}/contexts
-func (c *Client) ListOrchestrationContexts(ctx context.Context, org string, orch string, opts ...Option) ([]model.OrchestrationContext, error) {
-	return items[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.list", "", opts, org, orch))
+func (c *Client) ListOrchestrationContexts(ctx context.Context, org string, orch string, opts ...Option) ([]spec.OrchestrationContext, error) {
+	return items[spec.OrchestrationContext](ctx, c.request("orchestrations.contexts.list", "", opts, org, orch))
 }
 
 // GetOrchestrationContext returns the progress of a run of an orchestration.
 //
 //	GET /organizations/{org}/orchestrations/{orch}/contexts/{ctx}
-func (c *Client) GetOrchestrationContext(ctx context.Context, org string, orch string, id string, opts ...Option) (model.OrchestrationContext, error) {
-	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.show", "", opts, org, orch, id))
+func (c *Client) GetOrchestrationContext(ctx context.Context, org string, orch string, id string, opts ...Option) (spec.OrchestrationContext, error) {
+	return result[spec.OrchestrationContext](ctx, c.request("orchestrations.contexts.show", "", opts, org, orch, id))
 }
 
 // PauseOrchestrationContext pauses a run of an orchestration, so that it starts no more operations.
 //
 //	PUT /organizations/{org}/orchestrations/{orch}/contexts/{ctx}/_pause
-func (c *Client) PauseOrchestrationContext(ctx context.Context, org string, orch string, id string, opts ...Option) (model.OrchestrationContext, error) {
-	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.pause", "", opts, org, orch, id))
+func (c *Client) PauseOrchestrationContext(ctx context.Context, org string, orch string, id string, opts ...Option) (spec.OrchestrationContext, error) {
+	return result[spec.OrchestrationContext](ctx, c.request("orchestrations.contexts.pause", "", opts, org, orch, id))
 }
 
 // CancelOrchestrationContext ends a run of an orchestration after the operations that have already started.
 //
 //	PUT /organizations/{org}/orchestrations/{orch}/contexts/{ctx}/_cancel
-func (c *Client) CancelOrchestrationContext(ctx context.Context, org string, orch string, id string, opts ...Option) (model.OrchestrationContext, error) {
-	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.cancel", "", opts, org, orch, id))
+func (c *Client) CancelOrchestrationContext(ctx context.Context, org string, orch string, id string, opts ...Option) (spec.OrchestrationContext, error) {
+	return result[spec.OrchestrationContext](ctx, c.request("orchestrations.contexts.cancel", "", opts, org, orch, id))
 }
 
 // ResumeOrchestrationContext resumes a paused run of an orchestration.
 //
 //	PUT /organizations/{org}/orchestrations/{orch}/contexts/{ctx}/_resume
-func (c *Client) ResumeOrchestrationContext(ctx context.Context, org string, orch string, id string, opts ...Option) (model.OrchestrationContext, error) {
-	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.resume", "", opts, org, orch, id))
+func (c *Client) ResumeOrchestrationContext(ctx context.Context, org string, orch string, id string, opts ...Option) (spec.OrchestrationContext, error) {
+	return result[spec.OrchestrationContext](ctx, c.request("orchestrations.contexts.resume", "", opts, org, orch, id))
 }
 
 // RestartOrchestrationContext continues a run of an orchestration after a failure, by retrying or skipping what failed.
 //
 //	PUT /organizations/{org}/orchestrations/{orch}/contexts/{ctx}/_restart
-func (c *Client) RestartOrchestrationContext(ctx context.Context, org string, orch string, id string, body model.RestartRequest, opts ...Option) (model.OrchestrationContext, error) {
-	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.restart", "", opts, org, orch, id).json(body))
+func (c *Client) RestartOrchestrationContext(ctx context.Context, org string, orch string, id string, body spec.RestartRequest, opts ...Option) (spec.OrchestrationContext, error) {
+	return result[spec.OrchestrationContext](ctx, c.request("orchestrations.contexts.restart", "", opts, org, orch, id).json(body))
 }
 
 // ListOrchestrationHandlers returns every handler that the caller may see.
@@ -2676,15 +2676,15 @@ func (c *Client) RestartOrchestrationContext(ctx context.Context, org string, or
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-func (c *Client) ListOrchestrationHandlers(ctx context.Context, org string, orch string, opts ...Option) ([]model.OrchestrationHandler, error) {
-	return items[model.OrchestrationHandler](ctx, c.request("orchestrations.handlers.list", "", opts, org, orch))
+func (c *Client) ListOrchestrationHandlers(ctx context.Context, org string, orch string, opts ...Option) ([]spec.OrchestrationHandler, error) {
+	return items[spec.OrchestrationHandler](ctx, c.request("orchestrations.handlers.list", "", opts, org, orch))
 }
 
 // CreateOrchestrationHandler creates the handler in the body.
 //
 //	POST /organizations/{org}/orchestrations/{orch}/handlers
-func (c *Client) CreateOrchestrationHandler(ctx context.Context, org string, orch string, body model.OrchestrationHandler, opts ...Option) (model.OrchestrationHandler, error) {
-	return result[model.OrchestrationHandler](ctx, c.request("orchestrations.handlers.create", "", opts, org, orch).json(body))
+func (c *Client) CreateOrchestrationHandler(ctx context.Context, org string, orch string, body spec.OrchestrationHandler, opts ...Option) (spec.OrchestrationHandler, error) {
+	return result[spec.OrchestrationHandler](ctx, c.request("orchestrations.handlers.create", "", opts, org, orch).json(body))
 }
 
 // GetOrchestrationHandler returns one handler.
@@ -2695,8 +2695,8 @@ func (c *Client) CreateOrchestrationHandler(ctx context.Context, org string, orc
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-func (c *Client) GetOrchestrationHandler(ctx context.Context, org string, orch string, handler string, opts ...Option) (model.OrchestrationHandler, error) {
-	return result[model.OrchestrationHandler](ctx, c.request("orchestrations.handlers.show", "", opts, org, orch, handler))
+func (c *Client) GetOrchestrationHandler(ctx context.Context, org string, orch string, handler string, opts ...Option) (spec.OrchestrationHandler, error) {
+	return result[spec.OrchestrationHandler](ctx, c.request("orchestrations.handlers.show", "", opts, org, orch, handler))
 }
 
 // UpdateOrchestrationHandler updates one handler. Fields that the body omits stay unchanged.
@@ -2705,8 +2705,8 @@ func (c *Client) GetOrchestrationHandler(ctx context.Context, org string, orch s
 //
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
-func (c *Client) UpdateOrchestrationHandler(ctx context.Context, org string, orch string, handler string, body model.OrchestrationHandler, opts ...Option) (model.OrchestrationHandler, error) {
-	return result[model.OrchestrationHandler](ctx, c.request("orchestrations.handlers.update", "", opts, org, orch, handler).json(body))
+func (c *Client) UpdateOrchestrationHandler(ctx context.Context, org string, orch string, handler string, body spec.OrchestrationHandler, opts ...Option) (spec.OrchestrationHandler, error) {
+	return result[spec.OrchestrationHandler](ctx, c.request("orchestrations.handlers.update", "", opts, org, orch, handler).json(body))
 }
 
 // DeleteOrchestrationHandler deletes one handler.
@@ -2722,8 +2722,8 @@ func (c *Client) DeleteOrchestrationHandler(ctx context.Context, org string, orc
 //
 // Options:
 //   - [WithObfuscate]: Mask secret values.
-func (c *Client) ListHostOrchestrations(ctx context.Context, org string, env string, host string, opts ...Option) ([]model.Orchestration, error) {
-	return items[model.Orchestration](ctx, c.request("host.orchestrations.list", "", opts, org, env, host))
+func (c *Client) ListHostOrchestrations(ctx context.Context, org string, env string, host string, opts ...Option) ([]spec.Orchestration, error) {
+	return items[spec.Orchestration](ctx, c.request("host.orchestrations.list", "", opts, org, env, host))
 }
 
 // RunHostOrchestration starts a run of an orchestration on one host.
@@ -2736,8 +2736,8 @@ func (c *Client) ListHostOrchestrations(ctx context.Context, org string, env str
 //   - [WithCanary]: Host that receives the change before all others.
 //   - [WithCheck]: Shell command that must succeed on each host after the change. It is retried for up to 5 minutes.
 //   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
-func (c *Client) RunHostOrchestration(ctx context.Context, org string, env string, host string, orch string, opts ...Option) (model.OrchestrationContext, error) {
-	return result[model.OrchestrationContext](ctx, c.request("host.orchestrations.run", "", opts, org, env, host, orch))
+func (c *Client) RunHostOrchestration(ctx context.Context, org string, env string, host string, orch string, opts ...Option) (spec.OrchestrationContext, error) {
+	return result[spec.OrchestrationContext](ctx, c.request("host.orchestrations.run", "", opts, org, env, host, orch))
 }
 
 // ListPipelines returns every pipeline that the caller may see.
@@ -2748,15 +2748,15 @@ func (c *Client) RunHostOrchestration(ctx context.Context, org string, env strin
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-func (c *Client) ListPipelines(ctx context.Context, org string, opts ...Option) ([]model.Pipeline, error) {
-	return items[model.Pipeline](ctx, c.request("pipelines.list", "", opts, org))
+func (c *Client) ListPipelines(ctx context.Context, org string, opts ...Option) ([]spec.Pipeline, error) {
+	return items[spec.Pipeline](ctx, c.request("pipelines.list", "", opts, org))
 }
 
 // CreatePipeline creates the pipeline in the body.
 //
 //	POST /organizations/{org}/pipelines
-func (c *Client) CreatePipeline(ctx context.Context, org string, body model.Pipeline, opts ...Option) (model.Pipeline, error) {
-	return result[model.Pipeline](ctx, c.request("pipelines.create", "", opts, org).json(body))
+func (c *Client) CreatePipeline(ctx context.Context, org string, body spec.Pipeline, opts ...Option) (spec.Pipeline, error) {
+	return result[spec.Pipeline](ctx, c.request("pipelines.create", "", opts, org).json(body))
 }
 
 // GetPipeline returns one pipeline.
@@ -2767,8 +2767,8 @@ func (c *Client) CreatePipeline(ctx context.Context, org string, body model.Pipe
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-func (c *Client) GetPipeline(ctx context.Context, org string, pipe string, opts ...Option) (model.Pipeline, error) {
-	return result[model.Pipeline](ctx, c.request("pipelines.show", "", opts, org, pipe))
+func (c *Client) GetPipeline(ctx context.Context, org string, pipe string, opts ...Option) (spec.Pipeline, error) {
+	return result[spec.Pipeline](ctx, c.request("pipelines.show", "", opts, org, pipe))
 }
 
 // UpdatePipeline updates one pipeline. Fields that the body omits stay unchanged.
@@ -2777,8 +2777,8 @@ func (c *Client) GetPipeline(ctx context.Context, org string, pipe string, opts 
 //
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
-func (c *Client) UpdatePipeline(ctx context.Context, org string, pipe string, body model.Pipeline, opts ...Option) (model.Pipeline, error) {
-	return result[model.Pipeline](ctx, c.request("pipelines.update", "", opts, org, pipe).json(body))
+func (c *Client) UpdatePipeline(ctx context.Context, org string, pipe string, body spec.Pipeline, opts ...Option) (spec.Pipeline, error) {
+	return result[spec.Pipeline](ctx, c.request("pipelines.update", "", opts, org, pipe).json(body))
 }
 
 // DeletePipeline deletes one pipeline.
@@ -2791,57 +2791,57 @@ func (c *Client) DeletePipeline(ctx context.Context, org string, pipe string, op
 // ClonePipeline copies a pipeline.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}/_clone
-func (c *Client) ClonePipeline(ctx context.Context, org string, pipe string, name string, opts ...Option) (model.Pipeline, error) {
-	return result[model.Pipeline](ctx, c.request("pipelines.clone", "", opts, org, pipe, name))
+func (c *Client) ClonePipeline(ctx context.Context, org string, pipe string, name string, opts ...Option) (spec.Pipeline, error) {
+	return result[spec.Pipeline](ctx, c.request("pipelines.clone", "", opts, org, pipe, name))
 }
 
 // RunPipeline starts a run of a pipeline.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}/_run
-func (c *Client) RunPipeline(ctx context.Context, org string, pipe string, opts ...Option) (model.PipelineContext, error) {
-	return result[model.PipelineContext](ctx, c.request("pipelines.run", "", opts, org, pipe))
+func (c *Client) RunPipeline(ctx context.Context, org string, pipe string, opts ...Option) (spec.PipelineContext, error) {
+	return result[spec.PipelineContext](ctx, c.request("pipelines.run", "", opts, org, pipe))
 }
 
 // ListPipelineContexts returns the last 100 runs of a pipeline, newest first.
 //
 //	GET /organizations/{org}/pipelines/{pipe}/contexts
-func (c *Client) ListPipelineContexts(ctx context.Context, org string, pipe string, opts ...Option) ([]model.PipelineContext, error) {
-	return items[model.PipelineContext](ctx, c.request("pipelines.contexts.list", "", opts, org, pipe))
+func (c *Client) ListPipelineContexts(ctx context.Context, org string, pipe string, opts ...Option) ([]spec.PipelineContext, error) {
+	return items[spec.PipelineContext](ctx, c.request("pipelines.contexts.list", "", opts, org, pipe))
 }
 
 // GetPipelineContext returns the progress of a run of a pipeline.
 //
 //	GET /organizations/{org}/pipelines/{pipe}/contexts/{ctx}
-func (c *Client) GetPipelineContext(ctx context.Context, org string, pipe string, id string, opts ...Option) (model.PipelineContext, error) {
-	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.show", "", opts, org, pipe, id))
+func (c *Client) GetPipelineContext(ctx context.Context, org string, pipe string, id string, opts ...Option) (spec.PipelineContext, error) {
+	return result[spec.PipelineContext](ctx, c.request("pipelines.contexts.show", "", opts, org, pipe, id))
 }
 
 // PausePipelineContext pauses a run of a pipeline, so that it starts no more operations.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}/contexts/{ctx}/_pause
-func (c *Client) PausePipelineContext(ctx context.Context, org string, pipe string, id string, opts ...Option) (model.PipelineContext, error) {
-	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.pause", "", opts, org, pipe, id))
+func (c *Client) PausePipelineContext(ctx context.Context, org string, pipe string, id string, opts ...Option) (spec.PipelineContext, error) {
+	return result[spec.PipelineContext](ctx, c.request("pipelines.contexts.pause", "", opts, org, pipe, id))
 }
 
 // CancelPipelineContext ends a run of a pipeline after the operations that have already started.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}/contexts/{ctx}/_cancel
-func (c *Client) CancelPipelineContext(ctx context.Context, org string, pipe string, id string, opts ...Option) (model.PipelineContext, error) {
-	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.cancel", "", opts, org, pipe, id))
+func (c *Client) CancelPipelineContext(ctx context.Context, org string, pipe string, id string, opts ...Option) (spec.PipelineContext, error) {
+	return result[spec.PipelineContext](ctx, c.request("pipelines.contexts.cancel", "", opts, org, pipe, id))
 }
 
 // ResumePipelineContext resumes a paused run of a pipeline.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}/contexts/{ctx}/_resume
-func (c *Client) ResumePipelineContext(ctx context.Context, org string, pipe string, id string, opts ...Option) (model.PipelineContext, error) {
-	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.resume", "", opts, org, pipe, id))
+func (c *Client) ResumePipelineContext(ctx context.Context, org string, pipe string, id string, opts ...Option) (spec.PipelineContext, error) {
+	return result[spec.PipelineContext](ctx, c.request("pipelines.contexts.resume", "", opts, org, pipe, id))
 }
 
 // RestartPipelineContext continues a run of a pipeline after a failure, by retrying or skipping what failed.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}/contexts/{ctx}/_restart
-func (c *Client) RestartPipelineContext(ctx context.Context, org string, pipe string, id string, body model.RestartRequest, opts ...Option) (model.PipelineContext, error) {
-	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.restart", "", opts, org, pipe, id).json(body))
+func (c *Client) RestartPipelineContext(ctx context.Context, org string, pipe string, id string, body spec.RestartRequest, opts ...Option) (spec.PipelineContext, error) {
+	return result[spec.PipelineContext](ctx, c.request("pipelines.contexts.restart", "", opts, org, pipe, id).json(body))
 }
 
 // ListStages returns every stage that the caller may see.
@@ -2852,15 +2852,15 @@ func (c *Client) RestartPipelineContext(ctx context.Context, org string, pipe st
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-func (c *Client) ListStages(ctx context.Context, org string, pipe string, opts ...Option) ([]model.Stage, error) {
-	return items[model.Stage](ctx, c.request("pipelines.stages.list", "", opts, org, pipe))
+func (c *Client) ListStages(ctx context.Context, org string, pipe string, opts ...Option) ([]spec.Stage, error) {
+	return items[spec.Stage](ctx, c.request("pipelines.stages.list", "", opts, org, pipe))
 }
 
 // CreateStage creates the stage in the body.
 //
 //	POST /organizations/{org}/pipelines/{pipe}/stages
-func (c *Client) CreateStage(ctx context.Context, org string, pipe string, body model.Stage, opts ...Option) (model.Stage, error) {
-	return result[model.Stage](ctx, c.request("pipelines.stages.create", "", opts, org, pipe).json(body))
+func (c *Client) CreateStage(ctx context.Context, org string, pipe string, body spec.Stage, opts ...Option) (spec.Stage, error) {
+	return result[spec.Stage](ctx, c.request("pipelines.stages.create", "", opts, org, pipe).json(body))
 }
 
 // GetStage returns one stage.
@@ -2871,8 +2871,8 @@ func (c *Client) CreateStage(ctx context.Context, org string, pipe string, body 
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-func (c *Client) GetStage(ctx context.Context, org string, pipe string, stage string, opts ...Option) (model.Stage, error) {
-	return result[model.Stage](ctx, c.request("pipelines.stages.show", "", opts, org, pipe, stage))
+func (c *Client) GetStage(ctx context.Context, org string, pipe string, stage string, opts ...Option) (spec.Stage, error) {
+	return result[spec.Stage](ctx, c.request("pipelines.stages.show", "", opts, org, pipe, stage))
 }
 
 // UpdateStage updates one stage. Fields that the body omits stay unchanged.
@@ -2881,8 +2881,8 @@ func (c *Client) GetStage(ctx context.Context, org string, pipe string, stage st
 //
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
-func (c *Client) UpdateStage(ctx context.Context, org string, pipe string, stage string, body model.Stage, opts ...Option) (model.Stage, error) {
-	return result[model.Stage](ctx, c.request("pipelines.stages.update", "", opts, org, pipe, stage).json(body))
+func (c *Client) UpdateStage(ctx context.Context, org string, pipe string, stage string, body spec.Stage, opts ...Option) (spec.Stage, error) {
+	return result[spec.Stage](ctx, c.request("pipelines.stages.update", "", opts, org, pipe, stage).json(body))
 }
 
 // DeleteStage deletes one stage.
@@ -2900,15 +2900,15 @@ func (c *Client) DeleteStage(ctx context.Context, org string, pipe string, stage
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-func (c *Client) ListSteps(ctx context.Context, org string, pipe string, stage string, opts ...Option) ([]model.Step, error) {
-	return items[model.Step](ctx, c.request("pipelines.stages.steps.list", "", opts, org, pipe, stage))
+func (c *Client) ListSteps(ctx context.Context, org string, pipe string, stage string, opts ...Option) ([]spec.Step, error) {
+	return items[spec.Step](ctx, c.request("pipelines.stages.steps.list", "", opts, org, pipe, stage))
 }
 
 // CreateStep creates the step in the body.
 //
 //	POST /organizations/{org}/pipelines/{pipe}/stages/{stage}/steps
-func (c *Client) CreateStep(ctx context.Context, org string, pipe string, stage string, body model.Step, opts ...Option) (model.Step, error) {
-	return result[model.Step](ctx, c.request("pipelines.stages.steps.create", "", opts, org, pipe, stage).json(body))
+func (c *Client) CreateStep(ctx context.Context, org string, pipe string, stage string, body spec.Step, opts ...Option) (spec.Step, error) {
+	return result[spec.Step](ctx, c.request("pipelines.stages.steps.create", "", opts, org, pipe, stage).json(body))
 }
 
 // GetStep returns one step.
@@ -2919,8 +2919,8 @@ func (c *Client) CreateStep(ctx context.Context, org string, pipe string, stage 
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-func (c *Client) GetStep(ctx context.Context, org string, pipe string, stage string, step string, opts ...Option) (model.Step, error) {
-	return result[model.Step](ctx, c.request("pipelines.stages.steps.show", "", opts, org, pipe, stage, step))
+func (c *Client) GetStep(ctx context.Context, org string, pipe string, stage string, step string, opts ...Option) (spec.Step, error) {
+	return result[spec.Step](ctx, c.request("pipelines.stages.steps.show", "", opts, org, pipe, stage, step))
 }
 
 // UpdateStep updates one step. Fields that the body omits stay unchanged.
@@ -2929,8 +2929,8 @@ func (c *Client) GetStep(ctx context.Context, org string, pipe string, stage str
 //
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
-func (c *Client) UpdateStep(ctx context.Context, org string, pipe string, stage string, step string, body model.Step, opts ...Option) (model.Step, error) {
-	return result[model.Step](ctx, c.request("pipelines.stages.steps.update", "", opts, org, pipe, stage, step).json(body))
+func (c *Client) UpdateStep(ctx context.Context, org string, pipe string, stage string, step string, body spec.Step, opts ...Option) (spec.Step, error) {
+	return result[spec.Step](ctx, c.request("pipelines.stages.steps.update", "", opts, org, pipe, stage, step).json(body))
 }
 
 // DeleteStep deletes one step.

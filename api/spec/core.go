@@ -24,7 +24,7 @@ func core() []Section {
 		{Core, "Distributions and flavors", coreDistributions()},
 		{Core, "Applications", coreApplications()},
 		{Core, "Files and parameters", coreFiles()},
-		{Core, "Jobs", coreJobs()},
+		comoditSchedules(),
 	}
 }
 
@@ -190,7 +190,7 @@ func coreSettings() []Row {
 			Method:   GET,
 			Path:     "{L}/settings/{key}/impact",
 			Status:   200,
-			Response: jsonOf[model.SettingImpact](),
+			Response: jsonOf[SettingImpact](),
 			Func:     "Get{Level}SettingImpact",
 			Doc:      "returns the hosts and handlers that would be affected by changing a setting of the {level}.",
 		},
@@ -1062,22 +1062,6 @@ func coreFiles() []Row {
 			Body:   raw(MediaForm),
 			Func:   "Upload{Level}Picture",
 			Doc:    "replaces the picture of the {level}.",
-		},
-	})
-}
-
-// coreJobs returns the routes for scheduled jobs.
-func coreJobs() []Row {
-	return slices.Concat(typeRows("job", objects{}), []Row{
-		{
-			Name:     "jobs.run",
-			Method:   PUT,
-			Path:     "{O}/jobs/{job}//_run",
-			Status:   200,
-			Response: jsonOf[JobResult](),
-			Query:    waveParams(param[bool]("wait", "Respond when the job's work is finished.")),
-			Func:     "RunJob",
-			Doc:      "runs a job now.",
 		},
 	})
 }

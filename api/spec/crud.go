@@ -106,7 +106,7 @@ func (o objects) rows() []Row {
 // typeRows returns the standard routes for the named object type. o supplies the options that cannot be derived from
 // the type, such as additional query parameters.
 func typeRows(name string, o objects) []Row {
-	t, _ := model.TypeNamed(name)
+	t, _ := TypeNamed(name)
 	o.collection = pathOf(t)
 	o.route = t.Route
 	o.param = t.Param
@@ -129,7 +129,7 @@ func documentType(t model.Type) reflect.Type { return reflect.TypeOf(t.New()).El
 
 // pathOf returns the path of a type's collection, or of the only object of the type.
 func pathOf(t model.Type) string {
-	owner, ok := model.TypeNamed(t.Owner)
+	owner, ok := TypeNamed(t.Owner)
 	if !ok {
 		return "/" + t.Path + "/"
 	}
@@ -164,4 +164,18 @@ func objectPath(t model.Type) string {
 	}
 
 	return pathOf(t) + "{" + t.Param + "}"
+}
+
+// Types returns all types of objects that have routes.
+func Types() []model.Type { return append(model.Types(), ComoditTypes()...) }
+
+// TypeNamed is like model.TypeNamed, but also finds the types that only ComodIT's routes have.
+func TypeNamed(name string) (model.Type, bool) {
+	for _, t := range ComoditTypes() {
+		if t.Name == name {
+			return t, true
+		}
+	}
+
+	return model.TypeNamed(name)
 }

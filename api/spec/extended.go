@@ -1,7 +1,6 @@
 package spec
 
 import (
-	"reflect"
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -15,8 +14,8 @@ func extended() []Section {
 			slices.Concat(propertyRows("packages/{pkg}", "applications.packages"),
 				propertyRows("rpmmodules/{mod}", "applications.rpmmodules"))},
 		{Extended, "Rpm modules and git repositories of an application", extendedApplicationParts()},
-		{Extended, "Orchestrations", extendedOrchestrations()},
-		{Extended, "Pipelines", extendedPipelines()},
+		comoditSteps(),
+		comoditStages(),
 		{Extended, "Webhooks and notification channels", extendedWebhooks()},
 		{Extended, "Store and purchases", extendedStore()},
 	}
@@ -120,161 +119,6 @@ func extendedApplicationParts() []Row {
 			Status: Planned,
 		},
 	})
-}
-
-// extendedOrchestrations returns the routes for orchestrations and their runs.
-func extendedOrchestrations() []Row {
-	return slices.Concat(typeRows("orchestration", objects{}), []Row{
-		{
-			Name:     "orchestrations.clone",
-			Method:   PUT,
-			Path:     "{O}/orchestrations/{orch}/_clone",
-			Status:   200,
-			Response: jsonOf[model.Orchestration](),
-			Query:    cloneParams(),
-			Func:     "CloneOrchestration",
-			Doc:      "copies an orchestration.",
-		},
-		{
-			Name:     "orchestrations.run",
-			Method:   PUT,
-			Path:     "{O}/orchestrations/{orch}/_run",
-			Status:   200,
-			Response: jsonOf[model.OrchestrationContext](),
-			Query:    waveParams(),
-			Func:     "RunOrchestration",
-			Doc:      "starts a run of an orchestration on its hosts.",
-		},
-	}, runRows[model.OrchestrationContext]("{O}/orchestrations/{orch}/contexts/", "orchestrations.contexts",
-		"an orchestration"), typeRows("orchestrationhandler", objects{}), []Row{
-		{
-			Name:     "host.orchestrations.list",
-			Method:   GET,
-			Path:     "{H}/orchestrations",
-			Status:   200,
-			Response: listOf[model.Orchestration](),
-			Query:    []Param{obfuscateParam()},
-			Func:     "ListHostOrchestrations",
-			Doc:      "returns the orchestrations that concern a host.",
-		},
-		{
-			Name:     "host.orchestrations.run",
-			Method:   PUT,
-			Path:     "{H}/orchestrations/{orch}/_run",
-			Status:   200,
-			Response: jsonOf[model.OrchestrationContext](),
-			Query:    waveParams(),
-			Func:     "RunHostOrchestration",
-			Doc:      "starts a run of an orchestration on one host.",
-		},
-	})
-}
-
-// runRows returns the routes that list, show and control the runs of a pipeline or an orchestration. T is the type of a
-// run's document, route is the prefix of the route names, and of names the owner in the descriptions.
-func runRows[T any](resourceType, route, of string) []Row {
-	one := resourceType + "{ctx}"
-	noun := reflect.TypeFor[T]().Name()
-	doc := jsonOf[T]()
-	return []Row{
-		{
-			Name:     route + ".list",
-			Method:   GET,
-			Path:     resourceType,
-			Status:   200,
-			Response: listOf[T](),
-			Func:     "List" + noun + "s",
-			Doc:      "returns the last 100 runs of " + of + ", newest first.",
-		},
-		{
-			Name:     route + ".show",
-			Method:   GET,
-			Path:     one,
-			Status:   200,
-			Response: doc,
-			Func:     "Get" + noun,
-			Doc:      "returns the progress of a run of " + of + ".",
-		},
-		{
-			Name:     route + ".pause",
-			Method:   PUT,
-			Path:     one + "/_pause",
-			Status:   200,
-			Response: doc,
-			Func:     "Pause" + noun,
-			Doc:      "pauses a run of " + of + ", so that it starts no more operations.",
-		},
-		{
-			Name:     route + ".cancel",
-			Method:   PUT,
-			Path:     one + "/_cancel",
-			Status:   200,
-			Response: doc,
-			Func:     "Cancel" + noun,
-			Doc:      "ends a run of " + of + " after the operations that have already started.",
-		},
-		{
-			Name:     route + ".resume",
-			Method:   PUT,
-			Path:     one + "/_resume",
-			Status:   200,
-			Response: doc,
-			Func:     "Resume" + noun,
-			Doc:      "resumes a paused run of " + of + ".",
-		},
-		{
-			Name:     route + ".restart",
-			Method:   PUT,
-			Path:     one + "/_restart",
-			Status:   200,
-			Body:     jsonOf[model.RestartRequest](),
-			Response: doc,
-			Func:     "Restart" + noun,
-			Doc:      "continues a run of " + of + " after a failure, by retrying or skipping what failed.",
-		},
-	}
-}
-
-// extendedPipelines returns the routes for pipelines and their runs.
-func extendedPipelines() []Row {
-	const stages = "{O}/pipelines/{pipe}/stages/"
-	return slices.Concat(typeRows("pipeline", objects{}), []Row{
-		{
-			Name:     "pipelines.clone",
-			Method:   PUT,
-			Path:     "{O}/pipelines/{pipe}/_clone",
-			Status:   200,
-			Response: jsonOf[model.Pipeline](),
-			Query:    cloneParams(),
-			Func:     "ClonePipeline",
-			Doc:      "copies a pipeline.",
-		},
-		{
-			Name:     "pipelines.run",
-			Method:   PUT,
-			Path:     "{O}/pipelines/{pipe}/_run",
-			Status:   200,
-			Response: jsonOf[model.PipelineContext](),
-			Func:     "RunPipeline",
-			Doc:      "starts a run of a pipeline.",
-		},
-	}, runRows[model.PipelineContext]("{O}/pipelines/{pipe}/contexts/", "pipelines.contexts", "a pipeline"),
-		objects{
-			collection: stages,
-			route:      "pipelines.stages",
-			param:      "stage",
-			noun:       "Stage",
-			title:      "stage",
-			doc:        reflect.TypeFor[model.Stage](),
-		}.rows(),
-		objects{
-			collection: stages + "{stage}/steps/",
-			route:      "pipelines.stages.steps",
-			param:      "step",
-			noun:       "Step",
-			title:      "step",
-			doc:        reflect.TypeFor[model.Step](),
-		}.rows())
 }
 
 // extendedWebhooks returns the routes for webhooks and notification channels.

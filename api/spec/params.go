@@ -127,7 +127,7 @@ func (r Route) PathParams() []Param {
 	}
 
 	// Every other parameter names an object, and is described by its type.
-	for _, t := range append(model.Types(), model.WorkflowType()) {
+	for _, t := range Types() {
 		if docs[t.Param] == "" {
 			docs[t.Param] = "Name of the " + t.Title + "."
 		}
@@ -171,8 +171,7 @@ func secretParams(more ...Param) []Param {
 func triggerParams(more ...Param) []Param {
 	return append(more,
 		param[bool]("trigger_application_handler", "Run the handlers of applications; true by default."),
-		param[bool]("trigger_orchestration_handler",
-			"Start the orchestrations whose handlers name the setting; true by default."))
+		param[bool](ParamTriggerWorkflows, "Start the workflows that the setting triggers; true by default."))
 }
 
 // periodParams returns the parameters that select a period.

@@ -47,14 +47,6 @@ type PausedRollout struct {
 	Description  string `json:"description"`
 }
 
-// JobResult is the response to running a job. It has the rollout only for a job with a selector that was run with wait.
-type JobResult struct {
-	Done    bool   `json:"done"`              // always true: the job was run
-	Rollout string `json:"rollout,omitempty"` // id of its rollout
-	// Result is the state in which the rollout ended, stopped or paused. It is skipped if no host matched.
-	Result model.RolloutState `json:"result,omitempty"`
-}
-
 // Verification is the response to valid credentials.
 type Verification struct {
 	Username string `json:"username,omitempty"` // without a one-time code: who the caller is

@@ -15,9 +15,10 @@ func workflowRows() []Row {
 			Path:     "{O}/workflows/{workflow}/_run",
 			Status:   200,
 			Response: jsonOf[model.WorkflowRun](),
-			Query:    waveParams(param[string]("q", "Selector that replaces the workflow's hosts in this run.")),
-			Func:     "RunWorkflow",
-			Doc:      "starts a run of a workflow. The routes for rollouts control the run by its ID.",
+			Query: waveParams(param[string]("q", "Selector that replaces the workflow's hosts in this run."),
+				param[bool]("scheduled", "Run it like a scheduled run, which skips offline hosts. Approved schedules use this.")),
+			Func: "RunWorkflow",
+			Doc:  "starts a run of a workflow. The routes for rollouts control the run by its ID.",
 		},
 		{
 			Name:     "host.workflows.run",

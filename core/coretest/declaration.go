@@ -194,7 +194,7 @@ func (d *declaration) edit(o *declared, rest []string, edit SiteEdit) {
 		rest = append(rest, nameOf(edit.Body))
 	}
 
-	types := model.SiteTypes()
+	types := model.Types()
 	i := slices.IndexFunc(types, func(t model.Type) bool { return t.Owner == o.Type && t.Path == rest[0] })
 	switch {
 	case i >= 0 && len(rest) == 2 && edit.Method == http.MethodDelete:
@@ -270,7 +270,7 @@ func (o *declared) encode(owner string) (objects []model.SiteObject) {
 	encoded.Name = path.Join(owner, o.Name)
 	encoded.Document = model.ToJSON(o.doc)
 	encoded.Files = maps.Clone(o.Files)
-	for _, t := range model.SiteTypes() {
+	for _, t := range model.Types() {
 		for _, child := range o.children {
 			if child.Type == t.Name {
 				objects = append(objects, child.encode(encoded.Name)...)

@@ -131,8 +131,10 @@ func (c *RevisionChanges) liveVersion(r state.Reader, name state.RowName) liveVe
 		doc = c.attachmentFields(r, row.HostID, lookup.OwnerOf(row))
 	case *model.DistributionContextRow:
 		doc = c.attachmentFields(r, row.HostID, lookup.OwnerOf(row))
-	case *model.OrchestrationRow:
-		doc = orchestrationFields(r, row)
+	case *model.WorkflowRow:
+		if row.Kind == model.WithSteps {
+			doc = Workflow(r, row)
+		}
 	case *model.EnvironmentRow:
 		if c.see(lookup.OwnerOf(row), false) {
 			doc = row
@@ -174,26 +176,4 @@ func (c *RevisionChanges) attachmentFields(r state.Reader, hostID string, owner 
 
 	settings := lookup.Settings(r, owner, lookup.Show{Obfuscate: true})
 	return map[string]any{"name": templated.Base().Name, "settings": settings}
-}
-
-// orchestrationFields returns what an orchestration does, on which hosts, and which settings trigger it.
-func orchestrationFields(r state.Reader, row *model.OrchestrationRow) map[string]any {
-	doc := Orchestration(r, row, lookup.Show{Obfuscate: true}, nil)
-	var groups, triggers []string
-	for _, ordered := range doc.Hostgroups {
-		groups = append(groups, ordered.Hostgroup.Name)
-	}
-
-	for _, handler := range row.Handlers {
-		triggers = model.Union(triggers, handler.Triggers)
-	}
-
-	return map[string]any{
-		"name":       doc.Name,
-		"operations": doc.Operations,
-		"hostgroups": groups,
-		"query":      doc.Selector,
-		"waves":      doc.Waves,
-		"triggers":   triggers,
-	}
 }

@@ -92,7 +92,7 @@ func decode(org string, objects []model.SiteObject) (*Tree, error) {
 	}
 
 	tree := &Tree{Organization: org}
-	types := model.SiteTypes()
+	types := model.Types()
 	byName := map[typedName]*Object{}
 	paths := set{}
 	for _, encoded := range objects {

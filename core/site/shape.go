@@ -178,7 +178,13 @@ var siteShape = sync.OnceValue(func() *yamldoc.Shape {
 	host, _ := model.TypeNamed("host")
 	s := objectShape(archive.NewSiteLayout().Organization())
 	s.Remove("name")
-	s.Synonyms = map[string]string{"orchestrations": "workflows", "pipelines": "workflows", "jobs": "workflows"}
+	s.Synonyms = map[string]string{}
+	for _, t := range spec.ComoditTypes() {
+		if t.Owner == "organization" {
+			s.Synonyms[t.Path] = "workflows"
+		}
+	}
+
 	s.Set("site", &yamldoc.Shape{
 		Kind: "string",
 		Doc:  "Name of the site, which owns what it declares. It deletes nothing else.",

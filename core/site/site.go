@@ -3,7 +3,6 @@ package site
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path"
@@ -220,7 +219,7 @@ func (r *siteReader) reportStrays() {
 
 // addError adds the messages of an error about the object that n describes.
 func (r *siteReader) addError(n *yamldoc.Node, title string, err error) {
-	r.addLocatedError(n, title, err, locate)
+	r.addLocatedError(n, title, err, (*yamldoc.Node).Locate)
 }
 
 // addLocatedError is like addError, and calls find for the position of each message.
@@ -234,17 +233,6 @@ func (r *siteReader) addLocatedError(
 	} else if err != nil {
 		r.Add(n, "%s: %v", title, err)
 	}
-}
-
-// locate returns the node within n that a validation message refers to.
-func locate(n *yamldoc.Node, message string) *yamldoc.Node {
-	// Messages about an orchestration count its operations from 1, so translate that into a path.
-	number := 0
-	if _, err := fmt.Sscanf(message, "operation %d:", &number); err == nil {
-		message = fmt.Sprintf("applicationsOperations[%d]", number-1)
-	}
-
-	return n.Locate(message)
 }
 
 // document reads a YAML file.

@@ -44,6 +44,7 @@ func (r *siteReader) checkWorkflow(top, n *yamldoc.Node) {
 	for _, key := range n.Keys {
 		switch value := n.Fields[key]; {
 		case value.Kind == "null", value.Kind == "string" && value.Text() == "":
+		case key == "action": // its target may belong to another site, or not exist yet
 		case key == "hosts":
 			r.checkSelector(value, value.Text())
 		case key == "app":
@@ -67,15 +68,10 @@ func (r *siteReader) checkWorkflow(top, n *yamldoc.Node) {
 // workflowsRun returns the names of the workflows that a workflow runs.
 func (o *Object) workflowsRun() (names []string) {
 	stages, _ := o.Doc.Get("stages").([]any)
-	for _, stage := range stages {
+	for _, stage := range append([]any{o.Doc.Get("action")}, stages...) {
 		if name, ok := field(stage, "workflow").(string); ok {
 			names = append(names, name)
 		}
-	}
-
-	input, _ := field(o.Doc.Get("comoditJob"), "input").(string)
-	if collection, name, _ := strings.Cut(input, "/"); collection == "orchestrations" || collection == "pipelines" {
-		names = append(names, name)
 	}
 
 	return names

@@ -10,7 +10,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/jobs"
+	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/change/workflow"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
@@ -26,13 +27,13 @@ type Store interface {
 // Config configures Run.
 type Config struct {
 	Store Store
-	World jobs.World
+	World rollout.World
 	Log   *slog.Logger
 	Now   func() time.Time // default: time.Now. Transactions use their own time
 	Retry time.Duration    // delay after an error of the store; default 1 s
 }
 
-// Run runs jobs (actions on hosts that users have scheduled) as they become due, until ctx ends. It returns an error if
+// Run runs workflows as they become due, until ctx ends. It returns an error if
 // the leader's term has ended, or if it cannot correct a schedule at the start.
 func Run(ctx context.Context, cfg Config) error {
 	if cfg.Now == nil {
@@ -44,8 +45,8 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 
 	// If the cluster's time was set back, the stored next run of a job can be later than its schedule says.
-	for _, id := range jobs.Postponed(cfg.Store.Local(), cfg.Now()) {
-		if err := cfg.Store.Update(ctx, func(tx *state.Tx) error { return jobs.ScheduleEarlier(tx, id) }); err != nil {
+	for _, id := range workflow.Postponed(cfg.Store.Local(), cfg.Now()) {
+		if err := cfg.Store.Update(ctx, func(tx *state.Tx) error { return workflow.ScheduleEarlier(tx, id) }); err != nil {
 			return err
 		}
 	}
@@ -78,7 +79,7 @@ func runRound(
 ) (next time.Time, ran bool, err error) {
 	view := cfg.Store.Local()
 	start := time.Now()
-	due, next := jobs.Due(view.Watched(ws), cfg.Now())
+	due, next := workflow.Due(view.Watched(ws), cfg.Now())
 	for _, id := range inFairOrder(view, due) {
 		if time.Since(start) > maxRound {
 			return cfg.Now(), true, nil
@@ -93,7 +94,7 @@ func runRound(
 		case errors.Is(err, state.ErrFenced):
 			return next, true, err
 		case err != nil && !errors.Is(err, limits.ErrPending):
-			cfg.Log.Warn("a job was not run yet", "job", id, "error", err)
+			cfg.Log.Warn("a scheduled workflow was not run yet", "workflow", id, "error", err)
 			next = cfg.Now().Add(cfg.Retry)
 		}
 	}
@@ -109,9 +110,9 @@ func inFairOrder(r state.Reader, due []string) []string {
 	return limits.RoundRobin(due, func(id string) string { return organizationOf(r, id) }, nil)
 }
 
-func organizationOf(r state.Reader, jobID string) string {
-	if j, ok := state.Get[model.JobRow](r, jobID); ok {
-		return j.OrgID
+func organizationOf(r state.Reader, id string) string {
+	if w, ok := state.Get[model.WorkflowRow](r, id); ok {
+		return w.OrgID
 	}
 
 	return ""
@@ -136,7 +137,7 @@ func wait(ctx context.Context, ws *state.WatchSet, next time.Time, ran bool, now
 
 // runOne runs a job and records its error. It returns only errors of the store.
 func runOne(ctx context.Context, cfg Config, id string) error {
-	err := cfg.Store.Update(ctx, func(tx *state.Tx) error { return jobs.RunDue(tx, id, cfg.World) })
+	err := cfg.Store.Update(ctx, func(tx *state.Tx) error { return workflow.RunDue(tx, id, cfg.World) })
 	switch model.CodeOf(err) {
 	case "":
 		return nil
@@ -149,9 +150,9 @@ func runOne(ctx context.Context, cfg Config, id string) error {
 	}
 
 	failed := err
-	cfg.Log.Warn("a job failed", "job", id, "error", failed)
+	cfg.Log.Warn("a scheduled workflow failed", "workflow", id, "error", failed)
 	return cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		tx.SetActor("system")
-		return jobs.FailDue(tx, id, failed)
+		return workflow.FailDue(tx, id, failed)
 	})
 }

@@ -232,6 +232,14 @@ func marshalPreserved(v preserver, always map[string]any) ([]byte, error) {
 	return json.Marshal(preservedMap(v, always))
 }
 
+// Preserved lets a document of another package keep its unknown fields and empty values when Decode reads it.
+type Preserved struct{ preserved }
+
+// MarshalPreserved encodes a document that embeds Preserved. The fields of always are written even if they are empty.
+func MarshalPreserved(v preserver, always map[string]any) ([]byte, error) {
+	return marshalPreserved(v, always)
+}
+
 type preserver interface{ preservedFields() *preserved }
 
 func preservedMap(v preserver, always map[string]any) map[string]any {

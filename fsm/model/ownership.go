@@ -8,6 +8,13 @@ type OwnerMark struct {
 	OwnerProblem string `json:"ownerProblem,omitempty" readonly:"true"`
 }
 
+// Actor is the user or API key in whose name something acts later, such as a job, a token or a webhook.
+type Actor struct {
+	UserID string `json:"userId,omitempty"`
+	KeyID  string `json:"keyId,omitempty"` // set for an API key
+	Name   string `json:"name"`
+}
+
 // IsNobody reports whether the actor is neither a user nor an API key. Objects that the server creates by itself have
 // such an owner.
 func (a Actor) IsNobody() bool { return a.UserID == "" && a.KeyID == "" }

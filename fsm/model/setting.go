@@ -402,11 +402,9 @@ type SettingImpact struct {
 	// SettingHandlerContexts are the handlers that would run, grouped by application.
 	SettingHandlerContexts []SettingHandlerContext `json:"settingHandlerContexts"`
 	// OtherResources are the paths of other affected settings, such as organizations/o/settings/k, and of rendered files.
-	OtherResources []string `json:"otherResources"`
-	// OrchestrationHandlerExecutions are the orchestrations that would start.
-	OrchestrationHandlerExecutions []OrchestrationImpact `json:"orchestrationHandlerExecution"`
-	PackageResources               []string              `json:"packageResources"`   // always empty
-	ModuleResources                []string              `json:"rpmModuleResources"` // always empty
+	OtherResources   []string `json:"otherResources"`
+	PackageResources []string `json:"packageResources"`   // always empty
+	ModuleResources  []string `json:"rpmModuleResources"` // always empty
 	// NoAccessToAllResources is true if something is hidden from the caller. ComodIT doesn't have this field.
 	NoAccessToAllResources bool `json:"noAccessToAllResources"`
 }

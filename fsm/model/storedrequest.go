@@ -29,7 +29,7 @@ type StoredWrite struct {
 	Query   string   `json:"query,omitempty"`
 	IfMatch string   `json:"ifMatch,omitempty"`
 	Body    string   `json:"body,omitempty"` // digest of a content
-	Plan    string   `json:"plan,omitempty"` // id; a scheduled job gets it with the approval
+	Plan    string   `json:"plan,omitempty"` // id; a scheduled run gets it with the approval
 	Binding string   `json:"binding"`        // digest of what the write does apart from its plan
 }
 
@@ -60,7 +60,7 @@ type StoredRequestRow struct {
 	Ended      time.Time `json:"ended,omitzero"`
 	Error      string    `json:"error,omitempty"`
 	Rollouts   []string  `json:"rollouts,omitempty"`
-	Pipeline   string    `json:"pipeline,omitempty"`
+	Workflow   string    `json:"workflow,omitempty"`
 	Run        string    `json:"run,omitempty"`
 
 	// ApproverPermissions holds what the approver was allowed to do when they approved: in each of Gated, and under the
@@ -109,7 +109,7 @@ type StoredRequest struct {
 	Ended        string       `json:"ended,omitempty"`
 	Error        string       `json:"error,omitempty"`    // why it failed, or was rejected
 	Rollouts     []string     `json:"rollouts,omitempty"` // IDs of the rollouts that it started or continued
-	Pipeline     string       `json:"pipeline,omitempty"` // name of the pipeline that the write ran or continued
+	Workflow     string       `json:"workflow,omitempty"` // workflow with stages that the write ran or continued
 	Run          string       `json:"run,omitempty"`      // id of that run
 	Actions      []string     `json:"actions"`            // what the reader can do now: approve, reject, withdraw
 

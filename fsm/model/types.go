@@ -23,7 +23,6 @@ type Type struct {
 	New       func() any // returns a pointer to an empty document
 
 	Single   bool // an owner has at most one, which is set instead of created
-	Embedded bool // it is stored in the row of its owner, and has no table
 	Settings bool // it has settings
 	Files    bool // it has files and parameters
 	Picture  bool // it may have a picture
@@ -37,16 +36,12 @@ type Type struct {
 // Secrets returns the paths of the document's secret fields, besides the fields that a document marks itself.
 func (t Type) Secrets() []string { return redact.Fields(reflect.TypeOf(t.New()).Elem()) }
 
-// TypeNamed returns the type with a name, which may also be the workflow type.
+// TypeNamed returns the type with a name.
 func TypeNamed(name string) (t Type, ok bool) {
 	for _, t := range types() {
 		if t.Name == name {
 			return t, true
 		}
-	}
-
-	if workflow := WorkflowType(); workflow.Name == name {
-		return workflow, true
 	}
 
 	return Type{}, false
@@ -73,8 +68,7 @@ var types = sync.OnceValue(func() []Type {
 		userType(), organizationType(), applicationKeyType(), applicationType(), rpmModuleType(),
 		gitType(), distributionType(), platformType(),
 		environmentType(), hostType(), contextType(), platformContextType(),
-		distributionContextType(), hostgroupType(), orchestrationType(),
-		orchestrationHandlerType(), webhookType(), pipelineType(), jobType(), notificationType(), roleType(),
+		distributionContextType(), hostgroupType(), webhookType(), notificationType(), roleType(), WorkflowType(),
 	}
 })
 
@@ -289,60 +283,6 @@ func hostgroupType() Type {
 		NameField: "name",
 		New:       func() any { return &Hostgroup{} },
 		Settings:  true,
-	}
-}
-
-func orchestrationType() Type {
-	return Type{
-		Name:      "orchestration",
-		Title:     "orchestration",
-		Owner:     "organization",
-		Path:      "orchestrations",
-		Route:     "orchestrations",
-		Param:     "orch",
-		NameField: "name",
-		New:       func() any { return &Orchestration{} },
-	}
-}
-
-func orchestrationHandlerType() Type {
-	return Type{
-		Name:      "orchestrationhandler",
-		Title:     "handler",
-		Owner:     "orchestration",
-		Path:      "handlers",
-		Route:     "orchestrations.handlers",
-		Param:     "handler",
-		NameField: "name",
-		New:       func() any { return &OrchestrationHandler{} },
-		Embedded:  true,
-	}
-}
-
-func pipelineType() Type {
-	return Type{
-		Name:      "pipeline",
-		Title:     "pipeline",
-		Owner:     "organization",
-		Path:      "pipelines",
-		Route:     "pipelines",
-		Param:     "pipe",
-		NameField: "name",
-		New:       func() any { return &Pipeline{} },
-	}
-}
-
-func jobType() Type {
-	return Type{
-		Name:      "job",
-		Title:     "job",
-		Owner:     "organization",
-		Path:      "jobs",
-		Route:     "jobs",
-		Param:     "job",
-		NameField: "name",
-		New:       func() any { return &Job{} },
-		Computed:  []string{"owner", "ownerProblem"},
 	}
 }
 

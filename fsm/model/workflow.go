@@ -3,15 +3,12 @@ package model
 import (
 	"cmp"
 	"fmt"
-	"path"
 	"slices"
 	"strings"
 )
 
 // Workflow is a named sequence of steps that hosts perform, or of stages that run other workflows. It runs on request,
 // on a schedule, or when a setting changes.
-//
-// It has no table of its own. Package workflow stores it as ComodIT's orchestrations, pipelines and jobs.
 type Workflow struct {
 	UUID         string `json:"uuid,omitempty"`
 	Version      int    `json:"version,omitempty"`
@@ -27,8 +24,8 @@ type Workflow struct {
 	Waves Waves    `json:"waves,omitzero"`
 	On    []string `json:"on,omitempty"` // keys of the settings whose change starts the workflow
 
-	Stages     []WorkflowStage `json:"stages,omitempty"`     // workflows and webhooks to run in order, instead of steps
-	ComoditJob *ComoditJob     `json:"comoditJob,omitempty"` // what a job of ComodIT's client does, instead of steps
+	Stages []WorkflowStage `json:"stages,omitempty"` // workflows and webhooks to run in order, instead of steps
+	Action *WorkflowAction `json:"action,omitempty"` // a single action, instead of steps
 
 	// Schedule says when the workflow runs, such as "sat 03:00 Europe/Brussels", "second tue 22:00" or "0 3 * * sat".
 	Schedule string `json:"schedule,omitempty"`
@@ -46,23 +43,49 @@ type Workflow struct {
 
 // WorkflowStage runs a workflow that has steps, or calls a webhook.
 type WorkflowStage struct {
-	Name       string   `json:"name,omitempty"`       // optional name; STAGE/STEP in a pipeline of ComodIT's client
+	Name       string   `json:"name,omitempty"`       // optional name; consecutive stages can be named GROUP/NAME
 	Workflow   string   `json:"workflow,omitempty"`   // name of the workflow to run
 	Hosts      string   `json:"hosts,omitempty"`      // selector that replaces that workflow's hosts
 	Hostgroups []string `json:"hostGroups,omitempty"` // ComodIT host groups that replace that workflow's hosts
 	Webhook    string   `json:"webhook,omitempty"`    // name of the webhook to call, which must respond with 2xx
 }
 
-// ComoditJob is what a job does that ComodIT's client has created.
-type ComoditJob struct {
-	Action string `json:"action"`          // such as STOP_HOST
-	Input  string `json:"input,omitempty"` // path of its target below the organization: environments/ENV/hosts/HOST
+// WorkflowAction acts on one host, or runs another workflow. Unlike steps, only the owner of the schedule decides it.
+type WorkflowAction struct {
+	// Do is provision, start, pause, resume, stop, off, destroy, delete, reapply or handler.
+	Do       string `json:"do,omitempty"`
+	Host     string `json:"host,omitempty"`     // ENVIRONMENT/HOST
+	App      string `json:"app,omitempty"`      // application of the handler
+	Handler  string `json:"handler,omitempty"`  // name of the handler
+	Workflow string `json:"workflow,omitempty"` // name of the workflow to run, instead of the other fields
 }
+
+// validate returns an Invalid error for the first problem with the action, which may be nil.
+func (a *WorkflowAction) validate() error {
+	if a == nil || (a.Workflow != "" && *a == WorkflowAction{Workflow: a.Workflow}) {
+		return nil
+	}
+
+	names := strings.Split(a.Host, "/")
+	switch {
+	case a.Do == "" || a.Workflow != "":
+		return Errorf(Invalid, "action: specify either do and host, or only workflow")
+	case a.Host != "" && (len(names) != 2 || slices.Contains(names, "")):
+		return Errorf(Invalid, "action: host is %.80q: write it as ENVIRONMENT/HOST", a.Host)
+	case (a.App == "") != (a.Handler == "") || strings.Contains(a.App+a.Handler, "/"):
+		return Errorf(Invalid, "action: specify the names of both app and handler, or neither")
+	}
+
+	return CheckName("action", a.Do)
+}
+
+// MaxStages limits the stages of a workflow, because a run creates the rollouts of all stages when it starts.
+const MaxStages = 50
 
 // maxTriggers is how many settings a workflow can name in On.
 const maxTriggers = 100
 
-// WorkflowType describes workflows. It is not among Types, because workflows have no table.
+// WorkflowType describes workflows.
 func WorkflowType() Type {
 	return Type{
 		Name:      "workflow",
@@ -75,15 +98,6 @@ func WorkflowType() Type {
 		New:       func() any { return &Workflow{} },
 		Computed:  []string{"nextRuns", "lastRun", "owner", "ownerProblem"},
 	}
-}
-
-// SiteTypes is like Types, but has the workflow type in place of the types that store workflows.
-func SiteTypes() []Type {
-	types := slices.DeleteFunc(Types(), func(t Type) bool {
-		return slices.Contains([]string{"orchestration", "orchestrationhandler", "pipeline", "job"}, t.Name)
-	})
-
-	return append(types, WorkflowType())
 }
 
 // Normalize rewrites the fields that have several spellings to the one that the server returns.
@@ -126,38 +140,10 @@ func defaultStageNames(stages []WorkflowStage) (names []string) {
 	return names
 }
 
-// PipelineStages converts the stages to the form of a pipeline. Consecutive stages whose names have the same part
-// before a slash become the steps of one pipeline stage.
-func (w *Workflow) PipelineStages() (stages []Stage) {
-	for i, defaultName := range defaultStageNames(w.Stages) {
-		stage := w.Stages[i]
-		stageName, stepName, _ := strings.Cut(cmp.Or(stage.Name, defaultName), "/")
-		if len(stages) == 0 || stages[len(stages)-1].Name != stageName {
-			stages = append(stages, Stage{Name: stageName, Order: len(stages)})
-		}
-
-		last := &stages[len(stages)-1]
-		last.Steps = append(last.Steps, Step{
-			Name:          cmp.Or(stepName, stageName),
-			Order:         len(last.Steps),
-			Webhook:       stage.Webhook,
-			Orchestration: stage.Workflow,
-			Selector:      stage.Hosts,
-			Hostgroups:    OrderedHostgroups(stage.Hostgroups),
-		})
-	}
-
-	return stages
-}
-
-// OrderedHostgroups converts the names of host groups to the form that orchestrations and pipelines use.
-func OrderedHostgroups(names []string) []OrderedHostgroup {
-	groups := []OrderedHostgroup{}
-	for i, name := range names {
-		groups = append(groups, OrderedHostgroup{Position: i, Hostgroup: Hostgroup{Name: name}})
-	}
-
-	return groups
+// StageName returns the two parts of the name of the stage with an index. They are equal if the name has no slash.
+func (w *Workflow) StageName(i int) (group, name string) {
+	group, name, _ = strings.Cut(cmp.Or(w.Stages[i].Name, defaultStageNames(w.Stages)[i]), "/")
+	return group, cmp.Or(name, group)
 }
 
 // HasSchedule reports whether the workflow has a schedule or a time for a single run.
@@ -176,8 +162,8 @@ func (w *Workflow) Validate() error {
 	switch {
 	case len(w.Stages) > 0 && w.UsesSteps():
 		c.fail("a workflow with stages can't have steps, hosts, waves or on: put those in the workflows that it runs")
-	case w.ComoditJob != nil && (w.UsesSteps() || len(w.Stages) > 0):
-		c.fail("a workflow with comoditJob can't have steps, stages, hosts, waves or on: create another workflow for those")
+	case w.Action != nil && (w.UsesSteps() || len(w.Stages) > 0):
+		c.fail("a workflow with an action can't have steps, stages, hosts, waves or on: create another workflow for those")
 	case len(w.Steps) > maxOperations || len(w.Stages) > MaxStages:
 		c.fail("a workflow has at most %d steps or %d stages: split it", maxOperations, MaxStages)
 	case len(w.On) > maxTriggers || slices.Contains(w.On, ""):
@@ -198,7 +184,17 @@ func (w *Workflow) Validate() error {
 		}
 	}
 
+	c.stages(w)
+	c.check(w.Action.validate())
+	c.check(ValidateSchedule(w.Schedule, "at", w.At, w.Deadline))
+	return c.err()
+}
+
+// stages checks the stages of a workflow, and that the stages of each group are consecutive.
+func (c *checker) stages(w *Workflow) {
+	var lastGroup string
 	for i, stage := range w.Stages {
+		group, name := w.StageName(i)
 		switch {
 		case (stage.Workflow == "") == (stage.Webhook == ""):
 			c.fail("stages[%d]: specify either workflow or webhook", i)
@@ -206,11 +202,16 @@ func (w *Workflow) Validate() error {
 			c.fail("stages[%d]: a webhook has no hosts: remove them", i)
 		default:
 			c.check(validateHosts(fmt.Sprintf("stages[%d].hosts", i), stage.Hosts, stage.Hostgroups))
+			c.check(CheckName("stage", name))
+			c.unique("stage name", group+"/"+name)
+		}
+
+		if group != lastGroup {
+			c.check(CheckName("stage", group))
+			c.unique("stage name", group)
+			lastGroup = group
 		}
 	}
-
-	c.check(ValidateSchedule(w.Schedule, "at", w.At, w.Deadline))
-	return c.err()
 }
 
 // validateHosts checks how a workflow or a stage chooses its hosts. field names the selector in errors.
@@ -218,6 +219,8 @@ func validateHosts(field, selector string, groups []string) error {
 	switch {
 	case selector != "" && len(groups) > 0:
 		return Errorf(Invalid, "%s: specify either a selector or host groups", field)
+	case len(groups) > maxHostgroups || len(Union(groups)) < len(groups):
+		return Errorf(Invalid, "%s: specify at most %d host groups, and none of them twice", field, maxHostgroups)
 	case (selector != "" && strings.TrimSpace(selector) == "") || len(selector) > maxRunQuery:
 		return Errorf(Invalid, `%s: specify a selector of at most %d bytes; "*" selects all hosts`, field, maxRunQuery)
 	}
@@ -251,27 +254,4 @@ type WorkflowStageRun struct {
 	Rollout  string `json:"rollout,omitempty"`  // ID of its rollout
 	Progress
 	Hosts []HostQueue `json:"hosts,omitempty"` // the steps of each host, once the stage has started
-}
-
-// ShownKind translates a table, or a kind of event such as "job.created", to the words that users know. They see
-// ComodIT's orchestrations and pipelines as workflows, and its jobs as the schedules of workflows.
-func ShownKind(kind string) string {
-	table, _, _ := strings.Cut(kind, ".")
-	switch table {
-	case "orchestration", "pipeline":
-		return "workflow" + kind[len(table):]
-	case "job":
-		return "schedule" + kind[len(table):]
-	}
-
-	return kind
-}
-
-// ShownPath returns the path of the workflow to which a row belongs, or else rowPath. kind is as for ShownKind.
-func ShownPath(kind, rowPath string) string {
-	if ShownKind(kind) == kind || rowPath == "" {
-		return rowPath
-	}
-
-	return path.Join(path.Dir(path.Dir(rowPath)), WorkflowType().Path, path.Base(rowPath))
 }

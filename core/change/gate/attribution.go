@@ -1,58 +1,36 @@
 package gate
 
 import (
-	"bytes"
+	"cmp"
 
 	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// RecordEditor records the people behind actor as the editors of the orchestrations, pipelines and jobs that a
-// transaction has written. These may later run in somebody else's name, and whoever decided what they do must not be
-// able to approve such a run.
+// RecordEditor records the people behind actor as the editors of the workflows that a transaction has edited. A
+// workflow may later run in somebody else's name, and whoever decided what it does must not be able to approve that run.
+//
+// A schedule has its own editors. Otherwise, pausing it would let the author of the steps approve them.
 func RecordEditor(tx *state.Tx, actor model.Actor) error {
 	people := account.People(tx.Before(), actor)
-	for _, change := range state.Changed[model.OrchestrationRow](tx) {
+	for _, change := range state.Changed[model.WorkflowRow](tx) {
 		if change.New == nil {
 			continue
 		}
 
+		old := cmp.Or(change.Old, &model.WorkflowRow{})
 		row := *change.New
-		row.Editors = people
-		if err := state.Put(tx, &row); err != nil {
-			return err
-		}
-	}
-
-	for _, change := range state.Changed[model.PipelineRow](tx) {
-		if change.New == nil {
-			continue
+		if row.Kind != model.WithAction && old.Definition() != row.Definition() {
+			row.Editors = people
 		}
 
-		row := *change.New
-		row.Editors = people
-		if err := state.Put(tx, &row); err != nil {
-			return err
-		}
-	}
-
-	return recordJobEditor(tx, people)
-}
-
-func recordJobEditor(tx *state.Tx, people []string) error {
-	for _, change := range state.Changed[model.JobRow](tx) {
-		if change.New == nil {
-			continue
+		// A run also writes the schedule, but is not an edit.
+		isRescheduled := old.ScheduleTerms() != row.ScheduleTerms() || old.Schedule.Disabled != row.Schedule.Disabled
+		if row.HasSchedule() && isRescheduled {
+			row.Schedule.Editors = people
 		}
 
-		// Running a job also writes its row, but is not an edit.
-		if change.Old != nil && bytes.Equal(model.ToJSON(change.Old.Document), model.ToJSON(change.New.Document)) {
-			continue
-		}
-
-		row := *change.New
-		row.Editors = people
 		if err := state.Put(tx, &row); err != nil {
 			return err
 		}

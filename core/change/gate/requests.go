@@ -314,7 +314,7 @@ func Finish(tx *state.Tx, key string, rolloutIDs []string, run *model.StagedRunR
 	}
 
 	if run != nil {
-		row.Pipeline = run.Name
+		row.Workflow = run.Name
 		row.Run = run.ID
 	}
 
@@ -368,7 +368,7 @@ func Describe(r state.Reader, row *model.StoredRequestRow) model.StoredRequest {
 		Approver:     row.Approver,
 		Ended:        model.FormatTime(row.Ended),
 		Rollouts:     row.Rollouts,
-		Pipeline:     row.Pipeline,
+		Workflow:     row.Workflow,
 		Run:          row.Run,
 		Actions:      []string{},
 	}

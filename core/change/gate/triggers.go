@@ -11,17 +11,17 @@ import (
 
 // triggerReach returns all environments if a transaction changes what a triggered orchestration does, or when it runs.
 //
-// A job's run passes the gates on its own. A triggered run is a side effect of someone else's change and shares its
+// A scheduled run passes the gates on its own. A triggered run is a side effect of someone else's change and shares its
 // clearance, which may be an emergency, so the gates have to see the edit. Every environment counts because an
 // operation can name any host.
 func triggerReach(tx *state.Tx, orgID string) revision.Reach {
 	reach := revision.Reach{Environments: map[string]bool{}}
-	isEdited := func(change state.RowChange[model.OrchestrationRow]) bool {
+	isEdited := func(change state.RowChange[model.WorkflowRow]) bool {
 		behavior := triggeredBehavior(change.New)
 		return behavior != nil && !bytes.Equal(behavior, triggeredBehavior(change.Old))
 	}
 
-	if slices.ContainsFunc(state.Changed[model.OrchestrationRow](tx), isEdited) {
+	if slices.ContainsFunc(state.Changed[model.WorkflowRow](tx), isEdited) {
 		for _, id := range state.Keys[model.EnvironmentRow](tx.Before(), model.ObjectsOf(orgID)) {
 			reach.Environments[id] = true
 		}
@@ -32,25 +32,18 @@ func triggerReach(tx *state.Tx, orgID string) revision.Reach {
 
 // triggeredBehavior returns the fields that decide what an orchestration does as JSON, or nil if no setting triggers
 // it.
-func triggeredBehavior(o *model.OrchestrationRow) []byte {
-	if o == nil {
-		return nil
-	}
-
-	var keys []string
-	for _, handler := range o.Handlers {
-		keys = model.Union(keys, handler.Triggers)
-	}
-
-	if len(keys) == 0 {
+func triggeredBehavior(w *model.WorkflowRow) []byte {
+	if w == nil || len(w.Triggers) == 0 {
 		return nil
 	}
 
 	// Any field that is added later counts.
-	row := *o
+	row := *w
 	row.Object = model.Object{}
 	row.Description = ""
 	row.Editors = nil
-	row.Handlers = []model.OrchestrationHandler{{Triggers: keys}}
+	row.Schedule = model.Schedule{}
+	row.Alias = ""
+	row.Comodit = nil
 	return model.ToJSON(row)
 }

@@ -186,7 +186,7 @@ func applyEdit(tx *state.Tx, orgID, appID string, force bool, edit func() error)
 // moveApplicationLinks updates the settings and jobs that refer to a renamed application. A link names its target by a
 // path that can include an application's name.
 func moveApplicationLinks(tx *state.Tx, orgID, oldName, newName string) error {
-	if err := moveApplicationJobs(tx, orgID, oldName, newName); err != nil {
+	if err := moveActionHandlers(tx, orgID, oldName, newName); err != nil {
 		return err
 	}
 
@@ -252,7 +252,7 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 		return assignedErr
 	}
 
-	if err := checkNotOrchestrated(tx, appID, "application", app.Name); err != nil {
+	if err := CheckNotInWorkflow(tx, appID, "application", app.Name); err != nil {
 		return err
 	}
 

@@ -73,7 +73,7 @@ func dependentsByTable() map[string][]dependents {
 	}
 
 	for _, t := range slices.Backward(model.Types()) {
-		if t.Owner != "" && !t.Embedded {
+		if t.Owner != "" {
 			below[t.Owner] = append(below[t.Owner], dependents{table: t.Name})
 		}
 	}

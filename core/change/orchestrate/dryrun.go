@@ -41,7 +41,7 @@ func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool
 
 	for _, d := range tx.WritesByKind() {
 		if isShownKind(d.Kind) {
-			out.Objects = append(out.Objects, model.PlanObjects{Kind: model.ShownKind(d.Kind), Count: d.Count})
+			out.Objects = append(out.Objects, model.PlanObjects{Kind: d.Kind, Count: d.Count})
 		}
 	}
 

@@ -116,7 +116,7 @@ func DeleteHostgroup(tx *state.Tx, orgID, id string) error {
 		return err
 	}
 
-	if err := checkNotOrchestrated(tx, id, "host group", g.Name); err != nil {
+	if err := CheckNotInWorkflow(tx, id, "host group", g.Name); err != nil {
 		return err
 	}
 

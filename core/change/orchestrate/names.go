@@ -1,8 +1,6 @@
 package orchestrate
 
 import (
-	"strings"
-
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -54,55 +52,6 @@ func checkNameFree(tx *state.Tx, o object) error {
 
 	t, _ := model.TypeNamed(o.Table())
 	return model.NameTaken(t.Title, base.Name)
-}
-
-// moveJobInputs updates the jobs whose input is at or below a path that has changed.
-func moveJobInputs(tx *state.Tx, orgID, oldPath, newPath string) error {
-	return replaceJobInputs(tx, orgID, func(input string) string {
-		if !strings.HasPrefix(input+"/", oldPath+"/") {
-			return input
-		}
-
-		return newPath + strings.TrimPrefix(input, oldPath)
-	})
-}
-
-// moveApplicationJobs updates the jobs that run a handler of a renamed application.
-func moveApplicationJobs(tx *state.Tx, orgID, oldName, newName string) error {
-	return replaceJobInputs(tx, orgID, func(input string) string {
-		target, err := model.ParseJobInput(input)
-		if err != nil || target.Application != oldName {
-			return input
-		}
-
-		target.Application = newName
-		return target.String()
-	})
-}
-
-// replaceJobInputs replaces the input of each job by the result of convert.
-func replaceJobInputs(tx *state.Tx, orgID string, convert func(input string) string) error {
-	for _, id := range state.Keys[model.JobRow](tx, model.ObjectsOf(orgID)) {
-		j, ok := state.Get[model.JobRow](tx, id)
-		if !ok {
-			continue
-		}
-
-		input := strings.Trim(j.Document.Input, "/")
-		to := convert(input)
-		if to == input {
-			continue
-		}
-
-		j, _ = state.Edit[model.JobRow](tx, id)
-		j.Document.Input = to
-		j.Version++
-		if err := state.Put(tx, j); err != nil {
-			return err
-		}
-	}
-
-	return nil
 }
 
 // newSharedObject returns the base of a new application, role or host group. If another track already has an object

@@ -24,9 +24,7 @@ func OverwrittenVersions(tx *state.Tx) (terms []string) {
 		oldVersions(state.Changed[model.ApplicationRow](tx), func(r *model.ApplicationRow) model.Object { return r.Object }),
 		oldVersions(state.Changed[model.EnvironmentRow](tx), func(r *model.EnvironmentRow) model.Object { return r.Object }),
 		oldVersions(state.Changed[model.RoleRow](tx), func(r *model.RoleRow) model.Object { return r.Object }),
-		oldVersions(state.Changed[model.OrchestrationRow](tx),
-			func(r *model.OrchestrationRow) model.Object { return r.Object }),
-		oldVersions(state.Changed[model.PipelineRow](tx), func(r *model.PipelineRow) model.Object { return r.Object }))
+		oldVersions(state.Changed[model.WorkflowRow](tx), func(r *model.WorkflowRow) model.Object { return r.Object }))
 }
 
 // oldVersions returns the id and the earlier version of each row that existed before.

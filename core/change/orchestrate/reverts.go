@@ -234,9 +234,9 @@ func checkRestored(tx *state.Tx, diff revision.Diff) error {
 func checkDeleted(tx *state.Tx, row state.Row) error {
 	switch row := row.(type) {
 	case *model.ApplicationRow:
-		return checkNotOrchestrated(tx, row.ID, "application", row.Name)
+		return CheckNotInWorkflow(tx, row.ID, "application", row.Name)
 	case *model.HostgroupRow:
-		return checkNotOrchestrated(tx, row.ID, "host group", row.Name)
+		return CheckNotInWorkflow(tx, row.ID, "host group", row.Name)
 	}
 
 	return nil

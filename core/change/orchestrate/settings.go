@@ -484,7 +484,7 @@ func putSettings(tx *state.Tx, o model.Owner, docs []model.Setting) error {
 
 // moveLinks updates an organization's link settings and job inputs after an object has moved from oldPath to newPath.
 func moveLinks(tx *state.Tx, orgID, oldPath, newPath string) error {
-	if err := moveJobInputs(tx, orgID, oldPath, newPath); err != nil {
+	if err := moveActionHosts(tx, orgID, oldPath, newPath); err != nil {
 		return err
 	}
 

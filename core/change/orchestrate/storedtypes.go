@@ -496,7 +496,7 @@ func (k StoredType[T, D, P]) Delete(tx *state.Tx, orgID, ownerID, name string) e
 		return err
 	}
 
-	if err := checkNotInPipeline(tx, P(row).Key(), lookup.Title[T, P](), name); err != nil {
+	if err := CheckNotInWorkflow(tx, P(row).Key(), lookup.Title[T, P](), name); err != nil {
 		return err
 	}
 

@@ -45,9 +45,8 @@ func tables() []state.TableDef {
 		objects[model.RpmModuleRow](plaintext), objects[model.GitRow](sealed),
 		objects[model.DistributionRow](sealed), objects[model.PlatformRow](sealed),
 		objects[model.EnvironmentRow](plaintext), objects[model.HostRow](plaintext),
-		objects[model.HostgroupRow](plaintext), objects[model.OrchestrationRow](sealed),
-		objects[model.JobRow](sealed), objects[model.WebhookRow](sealed),
-		objects[model.NotificationRow](sealed), objects[model.PipelineRow](plaintext),
+		objects[model.HostgroupRow](plaintext), objects[model.WorkflowRow](sealed),
+		objects[model.WebhookRow](sealed), objects[model.NotificationRow](sealed),
 
 		ofOrganization(sealed, state.AuditContent, func(o *model.OrganizationRow) string { return o.ID }),
 		ofOrganization(plaintext, state.AuditContent, func(c *model.ContextRow) string { return c.OrgID }),

@@ -41,11 +41,10 @@ func Impact(r state.Reader, owner model.Owner, key string, see Visibility) (mode
 	}
 
 	analysis.out = model.SettingImpact{
-		SettingHandlerContexts:         []model.SettingHandlerContext{},
-		OtherResources:                 []string{},
-		OrchestrationHandlerExecutions: []model.OrchestrationImpact{},
-		PackageResources:               []string{},
-		ModuleResources:                []string{},
+		SettingHandlerContexts: []model.SettingHandlerContext{},
+		OtherResources:         []string{},
+		PackageResources:       []string{},
+		ModuleResources:        []string{},
 	}
 
 	// The first place is the setting itself. The others are the settings that may link to it.

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Action defines an action that can be run on a host. It is the single source for rollouts, ComodIT's jobs, the API
+// Action defines an action that can be run on a host. It is the single source for rollouts, workflows, the API
 // routes for one host, and the CLI commands that take --selector.
 type Action struct {
 	model.ActionDefinition
@@ -40,11 +40,10 @@ type Action struct {
 // Route is an API route that runs an action on one host.
 type Route struct {
 	Name   string
-	Verb   string          // value of the argument "verb" that the route implies
-	Job    model.JobAction // ComodIT's name for it in jobs, or ""
-	Body   bool            // the arguments are in the body, not in the URL
-	Edit   bool            // it edits a document, and has an endpoint of its own
-	Shared bool            // the route also serves edits other than this action
+	Verb   string // value of the argument "verb" that the route implies
+	Body   bool   // the arguments are in the body, not in the URL
+	Edit   bool   // it edits a document, and has an endpoint of its own
+	Shared bool   // the route also serves edits other than this action
 }
 
 // Actions returns all actions.
@@ -212,7 +211,7 @@ func agentActions() []Action {
 		ActionDefinition: operate("reapply", "Apply the whole desired state again, or one resource",
 			optional("resource", resourceHelp)),
 		Routes: []Route{
-			{Name: "host.compliance.rebuild", Job: model.JobRebuildHost},
+			{Name: "host.compliance.rebuild"},
 			{Name: "host.applications.files.update"},
 		},
 		title:      "Reapply",
@@ -221,7 +220,7 @@ func agentActions() []Action {
 		observable: true,
 	}, {
 		ActionDefinition: operate("handler", "Run a handler", application, required("handler", "name of the handler")),
-		Routes:           []Route{{Name: "host.applications.handler.run", Job: model.JobRunHandler}},
+		Routes:           []Route{{Name: "host.applications.handler.run"}},
 		title:            "Run handler {handler} of {application}",
 		run:              (*target).handler,
 		machine:          true,
@@ -307,7 +306,7 @@ func hostActions() []Action {
 		harmless:         true,
 	}, {
 		ActionDefinition: edit("delete", "Delete the host"),
-		Routes:           []Route{{Name: "hosts.delete", Job: model.JobDeleteHost, Edit: true}},
+		Routes:           []Route{{Name: "hosts.delete", Edit: true}},
 		title:            "Delete the host",
 		run:              onHost(orchestrate.DeleteHost),
 		noAgent:          true,
@@ -339,12 +338,12 @@ func machineActions() []Action {
 
 	// The flag driver makes a host's turn last until the driver has finished.
 	destroy := newAction("destroy", "Destroy the machine",
-		Route{Name: routePrefix + "delete", Job: model.JobDeleteInstance}, machines.Destroy)
+		Route{Name: routePrefix + "delete"}, machines.Destroy)
 	destroy.driver = true
 	return []Action{
 		{
 			ActionDefinition: deploy("provision", "Create a machine for the host"),
-			Routes:           []Route{{Name: routePrefix + "set", Job: model.JobProvisionHost}},
+			Routes:           []Route{{Name: routePrefix + "set"}},
 			title:            "Provision",
 			run:              (*target).provision,
 			skip:             (*target).skipIfProvisioned,
@@ -354,11 +353,11 @@ func machineActions() []Action {
 		{
 			ActionDefinition: operate("power", "Change the power of the machine"),
 			Routes: []Route{
-				{Name: routePrefix + "start", Verb: "start", Job: model.JobStartHost},
-				{Name: routePrefix + "stop", Verb: "stop", Job: model.JobStopHost},
-				{Name: routePrefix + "off", Verb: "off", Job: model.JobOffHost}, {Name: "host.machine.reboot", Verb: "reboot"},
-				{Name: routePrefix + "pause", Verb: "pause", Job: model.JobPauseHost},
-				{Name: routePrefix + "resume", Verb: "resume", Job: model.JobResumeHost},
+				{Name: routePrefix + "start", Verb: "start"},
+				{Name: routePrefix + "stop", Verb: "stop"},
+				{Name: routePrefix + "off", Verb: "off"}, {Name: "host.machine.reboot", Verb: "reboot"},
+				{Name: routePrefix + "pause", Verb: "pause"},
+				{Name: routePrefix + "resume", Verb: "resume"},
 			},
 			title:   "Power: {verb}",
 			run:     (*target).power,

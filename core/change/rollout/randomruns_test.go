@@ -50,7 +50,7 @@ func (f *fleet) startRun(m move) error {
 		}}
 	}
 
-	o := &model.OrchestrationRow{
+	o := &model.WorkflowRow{
 		Object: model.Object{ID: "roll", OrgID: f.Org, Name: "roll"},
 		Operations: []model.OperationRow{
 			command("out", "Default/h00"), {
@@ -61,7 +61,7 @@ func (f *fleet) startRun(m move) error {
 	}
 
 	m.waves.Canary = ""
-	req := rollout.RunRequest{Orchestration: o, Waves: m.waves}
+	req := rollout.RunRequest{Workflow: o, Waves: m.waves}
 	for _, name := range slices.Backward(f.everyHost) {
 		req.Hosts = append(req.Hosts, f.HostRow(f.IDs[name]))
 	}

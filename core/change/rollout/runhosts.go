@@ -12,9 +12,6 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxContexts is how many runs of an orchestration or a pipeline are listed.
-const maxContexts = 100
-
 // GetRun returns a run of an orchestration. It returns a NotFound error if there is none, or if the caller may see none
 // of its hosts.
 func (v Viewer) GetRun(workflowID, id string) (*model.RolloutRow, error) {
@@ -31,52 +28,10 @@ func ErrNoRun() error {
 	return model.Errorf(model.NotFound, "there is no such run: use an ID from muster workflow history")
 }
 
-// Contexts returns the last runs of an orchestration without their operations, the newest first.
-func (v Viewer) Contexts(workflowID string) (docs []model.OrchestrationContext) {
-	for _, ro := range newestFirst(state.List[model.RolloutRow](v.State, model.RunsOf(workflowID))) {
-		all := v.load(ro)
-		if s, visible := v.visible(all); visible {
-			docs = append(docs, v.context(all, s, false))
-		}
-
-		if len(docs) == maxContexts {
-			break
-		}
-	}
-
-	return docs
-}
-
-// Context returns the API document of an orchestration run, which ComodIT calls a context. Its status covers all hosts,
-// including the ones that the caller may not see.
-func (v Viewer) Context(ro *model.RolloutRow) model.OrchestrationContext {
-	all := v.load(ro)
-	s, _ := v.visible(all)
-	return v.context(all, s, true)
-}
-
-// context builds the document of an orchestration run, which ComodIT's API calls a context. all has every host of the
-// run and determines its status. visible has only the hosts that the caller may read, which are listed in the order of
-// their turns. If withOperations is true, each host also lists the progress of each operation.
-func (v Viewer) context(all, visible status, withOperations bool) model.OrchestrationContext {
-	rollout := v.describe(all, visible)
+// hostQueues describes the visible hosts of a run in the order of their turns. If withOperations is true, each host also
+// lists the progress of each operation.
+func (v Viewer) hostQueues(visible status, withOperations bool) (queues []model.HostQueue) {
 	org := lookup.OrganizationName(v.State, visible.OrgID)
-	doc := model.OrchestrationContext{
-		UUID:                 visible.ID,
-		Organization:         org,
-		Orchestration:        visible.Workflow.Name,
-		OrchestrationVersion: visible.Workflow.Version,
-		CreatedBy:            visible.Actor,
-		Created:              rollout.Created,
-		Progress:             progress(all.runState(), visible.Created, time.Time{}),
-		HostQueues:           []model.HostQueue{},
-		Actions:              slices.DeleteFunc(all.runVerbs(v.State), func(verb string) bool { return !v.may(all, verb) }),
-	}
-
-	doc.Reason = rollout.Reason
-	if !all.state().Open() {
-		doc.Finished = rollout.Ended
-	}
 
 	// The environments' gates (maintenance windows and limits on concurrent hosts) can explain why a host is waiting.
 	gates := newPacer(v.State, visible.RolloutRow)
@@ -114,10 +69,10 @@ func (v Viewer) context(all, visible status, withOperations bool) model.Orchestr
 			queue.Operations = v.operations(visible, row, hostDoc)
 		}
 
-		doc.HostQueues = append(doc.HostQueues, queue)
+		queues = append(queues, queue)
 	}
 
-	return doc
+	return queues
 }
 
 func progress(now model.RolloutState, started, ended time.Time) model.Progress {

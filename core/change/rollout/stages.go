@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
@@ -18,7 +17,7 @@ const maxOpenStagedRuns = 50
 
 // StagedRequest asks for a run of a pipeline.
 type StagedRequest struct {
-	Pipeline  *model.PipelineRow
+	Workflow  *model.WorkflowRow
 	Author    model.Actor
 	Scheduled bool // a job starts the run, so it skips unreachable hosts
 }
@@ -32,12 +31,12 @@ type StagedRequest struct {
 func (w World) StartStages(
 	tx *state.Tx, req StagedRequest,
 ) (*model.StagedRunRow, model.Plan, error) {
-	pipeline := req.Pipeline
+	flow := req.Workflow
 	run := &model.StagedRunRow{
-		ID:         delivery.NewRolloutID(tx, pipeline.OrgID),
-		OrgID:      pipeline.OrgID,
-		WorkflowID: pipeline.ID,
-		Name:       pipeline.Name,
+		ID:         delivery.NewRolloutID(tx, flow.OrgID),
+		OrgID:      flow.OrgID,
+		WorkflowID: flow.ID,
+		Name:       flow.Name,
 		Author:     req.Author,
 		Scheduled:  req.Scheduled,
 		Actor:      tx.Actor(),
@@ -45,26 +44,24 @@ func (w World) StartStages(
 		Epoch:      tx.Epoch(),
 	}
 
-	preview := model.Plan{Description: "Workflow " + pipeline.Name, Selected: []string{}}
-	if err := endEarlierRun(tx, pipeline); err != nil {
+	preview := model.Plan{Description: "Workflow " + flow.Name, Selected: []string{}}
+	if err := endEarlierRun(tx, flow); err != nil {
 		return nil, preview, err
 	}
 
 	// If the run needs approval, whoever last edited the pipeline may not be the one who approves it.
-	gate.WrittenBy(tx, pipeline.Editors...)
-	for _, stage := range pipeline.Stages {
-		for _, step := range stage.Steps {
-			planned, err := w.addStep(tx, run, stage.Name, step)
-			if err != nil {
-				return nil, preview, err
-			}
-
-			addToPlan(&preview, planned, run.Steps[len(run.Steps)-1].Title())
+	gate.WrittenBy(tx, flow.Editors...)
+	for _, stage := range flow.Stages {
+		planned, err := w.addStep(tx, run, stage)
+		if err != nil {
+			return nil, preview, err
 		}
+
+		addToPlan(&preview, planned, run.Steps[len(run.Steps)-1].Title())
 	}
 
 	if len(run.Steps) == 0 {
-		return nil, preview, model.Errorf(model.Invalid, "workflow %q has no stages: add some", pipeline.Name)
+		return nil, preview, model.Errorf(model.Invalid, "workflow %q has no stages: add some", flow.Name)
 	}
 
 	return run, preview, state.Put(tx, run)
@@ -77,22 +74,17 @@ func ErrStagedWaves() error {
 			"set waves in the workflows that it runs; nothing was done")
 }
 
-// MayRun checks whether author could run the orchestration o or, if o is nil, the pipeline p. It stores nothing. For an
-// orchestration it returns any error about its hosts or permissions. For a pipeline it returns only Forbidden errors,
-// and ignores webhooks.
-func (w World) MayRun(r state.Reader, o *model.OrchestrationRow, p *model.PipelineRow, author model.Actor) error {
-	if o != nil {
-		_, err := w.planRun(r, &model.RolloutRow{}, RunRequest{Orchestration: o, Author: author})
-		return err
+// CheckMayRun returns a Forbidden error if author may not run the steps or stages of a workflow. It ignores webhooks.
+// Matching hosts may not exist yet, so other errors are left to each run.
+func (w World) CheckMayRun(r state.Reader, flow *model.WorkflowRow, author model.Actor) error {
+	stages := flow.Stages
+	if flow.Kind == model.WithSteps {
+		stages = []model.StageRow{{WorkflowID: flow.ID}}
 	}
 
-	for _, stage := range p.Stages {
-		for _, step := range slices.DeleteFunc(slices.Clone(stage.Steps), func(step model.StepRow) bool {
-			return step.WebhookID != ""
-		}) {
-			if err := w.checkStep(r, p.OrgID, step, author); model.CodeOf(err) == model.Forbidden {
-				return err
-			}
+	for _, stage := range stages {
+		if err := w.checkStep(r, flow.OrgID, stage, author); model.CodeOf(err) == model.Forbidden {
+			return err
 		}
 	}
 
@@ -100,7 +92,7 @@ func (w World) MayRun(r state.Reader, o *model.OrchestrationRow, p *model.Pipeli
 }
 
 // checkStep returns the error with which a step would fail to start.
-func (w World) checkStep(r state.Reader, orgID string, step model.StepRow, author model.Actor) error {
+func (w World) checkStep(r state.Reader, orgID string, step model.StageRow, author model.Actor) error {
 	req, err := stepRequest(r, orgID, step, author)
 	if err != nil {
 		return err
@@ -111,20 +103,20 @@ func (w World) checkStep(r state.Reader, orgID string, step model.StepRow, autho
 }
 
 // stepRequest returns the request for the orchestration of a step.
-func stepRequest(r state.Reader, orgID string, step model.StepRow, author model.Actor) (req RunRequest, err error) {
+func stepRequest(r state.Reader, orgID string, step model.StageRow, author model.Actor) (req RunRequest, err error) {
 	req.Author = author
 	req.Selector = step.Selector
 	if len(step.Hostgroups) > 0 {
 		req.Hosts = groupedHosts(r, orgID, step.Hostgroups)
 	}
 
-	req.Orchestration, err = lookup.ByID[model.OrchestrationRow](r, orgID, step.WorkflowID)
+	req.Workflow, err = lookup.ByID[model.WorkflowRow](r, orgID, step.WorkflowID)
 	return req, err
 }
 
 // endEarlierRun cancels the open run of a pipeline if it has failed. It returns a Conflict error if that run has not
 // failed, or if the organization has too many open runs.
-func endEarlierRun(tx *state.Tx, p *model.PipelineRow) error {
+func endEarlierRun(tx *state.Tx, p *model.WorkflowRow) error {
 	open := state.List[model.StagedRunRow](tx, model.ActiveRolloutsOf(p.OrgID))
 	i := slices.IndexFunc(open, func(run *model.StagedRunRow) bool { return run.WorkflowID == p.ID })
 	switch {
@@ -148,9 +140,9 @@ func endEarlierRun(tx *state.Tx, p *model.PipelineRow) error {
 // the author may call it. For an orchestration, it creates the rollout, which waits until the StageRunner reaches
 // the step.
 func (w World) addStep(
-	tx *state.Tx, run *model.StagedRunRow, stage string, step model.StepRow,
+	tx *state.Tx, run *model.StagedRunRow, step model.StageRow,
 ) (preview model.Plan, err error) {
-	added := model.RunStep{Stage: stage, Name: step.Name, State: model.RolloutPending}
+	added := model.RunStep{Stage: step.Group, Name: step.Name, State: model.RolloutPending}
 	if step.WebhookID != "" {
 		hook, err := w.webhookOf(tx.Untracked(), run, step.WebhookID)
 		if err != nil {
@@ -176,7 +168,7 @@ func (w World) addStep(
 		return preview, err
 	}
 
-	added.Workflow = req.Orchestration.Name
+	added.Workflow = req.Workflow.Name
 	added.Rollout = ro.ID
 	run.Steps = append(run.Steps, added)
 	return preview, nil
@@ -416,16 +408,6 @@ func (v Viewer) MayControlStages(run *model.StagedRunRow, verb string) bool {
 	})
 }
 
-// PipelineContexts returns the last runs of a pipeline, the newest first.
-func (v Viewer) PipelineContexts(workflowID string) (docs []model.PipelineContext) {
-	runs := newestRunsFirst(state.List[model.StagedRunRow](v.State, model.RunsOf(workflowID)))
-	for _, run := range runs[:min(len(runs), maxContexts)] {
-		docs = append(docs, v.PipelineContext(run))
-	}
-
-	return docs
-}
-
 func newestRunsFirst(runs []*model.StagedRunRow) []*model.StagedRunRow {
 	slices.SortFunc(runs, func(a, b *model.StagedRunRow) int {
 		return cmp.Or(b.Created.Compare(a.Created), cmp.Compare(b.ID, a.ID))
@@ -433,69 +415,9 @@ func newestRunsFirst(runs []*model.StagedRunRow) []*model.StagedRunRow {
 	return runs
 }
 
-// PipelineContext returns the API document of a pipeline run, which ComodIT calls a context. The steps are grouped into
-// their stages, and a stage has the state of its first unfinished step. The document names no hosts.
-func (v Viewer) PipelineContext(run *model.StagedRunRow) model.PipelineContext {
-	doc := model.PipelineContext{
-		UUID:         run.ID,
-		Organization: lookup.OrganizationName(v.State, run.OrgID),
-		Pipeline:     run.Name,
-		CreatedBy:    run.Actor,
-		Created:      model.FormatTime(run.Created),
-		Progress:     progress(stagedState(v.State, run), run.Created, run.Ended),
-		Actions: slices.DeleteFunc(stagedVerbs(v.State, run), func(verb string) bool {
-			return !v.MayControlStages(run, verb)
-		}),
-	}
-
-	// The epoch counts restores of the cluster.
-	if run.Outcome == "" && run.Epoch < v.State.Epoch() {
-		doc.Reason = "the cluster was restored or began a new epoch: check that its next steps have not run meanwhile"
-	}
-
-	for i, step := range run.Steps {
-		stepDoc := v.stepContext(run, step)
-		if i == 0 || run.Steps[i-1].Stage != step.Stage {
-			doc.Stages = append(doc.Stages, model.StageContext{
-				Position: len(doc.Stages),
-				Name:     step.Stage,
-				Progress: stepDoc.Progress,
-			})
-		}
-
-		stage := &doc.Stages[len(doc.Stages)-1]
-		stepDoc.Position = len(stage.Steps)
-
-		// RunStopped is ComodIT's status for "done". If the stage's earlier steps are done, it takes on this step's progress,
-		// but keeps its start time and counts as running even if this step has yet to start.
-		if stage.Status == model.RunStopped {
-			started := stage.Started
-			stage.Progress = stepDoc.Progress
-			stage.Started = started
-			if stepDoc.State == model.RolloutPending {
-				stage.State = model.RolloutRunning
-				stage.Status = model.RunRunning
-			}
-		}
-
-		stage.Steps = append(stage.Steps, stepDoc)
-		if i == run.At && doc.State == model.RolloutFailed {
-			doc.Error = fmt.Sprintf("stage %s: %s", step.Title(), stepDoc.Error)
-		}
-	}
-
-	return doc
-}
-
-func (v Viewer) stepContext(run *model.StagedRunRow, step model.RunStep) model.StepContext {
-	doc := model.StepContext{
-		Name:                 step.Name,
-		Webhook:              step.Webhook,
-		Orchestration:        step.Workflow,
-		OrchestrationContext: step.Rollout,
-		Progress:             progress(stepState(v.State, run, step), step.Started, step.Ended),
-	}
-
+// StageProgress returns the state and timing of one stage of a run.
+func (v Viewer) StageProgress(run *model.StagedRunRow, step model.RunStep) model.Progress {
+	doc := progress(stepState(v.State, run, step), step.Started, step.Ended)
 	doc.Error = step.Error
 	if step.State == model.RolloutRunning && step.Rollout != "" && doc.Status == model.RunError {
 		doc.Error = "the state of its rollout is " + string(doc.State) + ": see muster rollout show " + step.Rollout

@@ -19,7 +19,7 @@ import (
 // hosts.
 type release struct {
 	*procedures
-	pipeline *model.PipelineRow
+	pipeline *model.WorkflowRow
 	id       string // of the last run
 }
 
@@ -48,7 +48,7 @@ func newRelease(t *testing.T) *release {
 
 func (r *release) start(tx *state.Tx) error {
 	run, _, err := r.Runner().World.StartStages(tx,
-		rollout.StagedRequest{Pipeline: r.pipeline, Author: model.Actor{Name: "anna"}})
+		rollout.StagedRequest{Workflow: r.pipeline, Author: model.Actor{Name: "anna"}})
 	if err == nil {
 		r.id = run.ID
 	}

@@ -16,16 +16,16 @@ import (
 )
 
 // actionWorkflow is the action of the rollout of an orchestration. Only StartRun creates it.
-const actionWorkflow = "orchestration"
+const actionWorkflow = "workflow"
 
 // RunRequest asks for a run of an orchestration.
 type RunRequest struct {
-	Orchestration *model.OrchestrationRow
-	Author        model.Actor
-	Hosts         []*model.HostRow // in order; nil selects the orchestration's own hosts
-	Waves         model.Waves      // the fields that are set replace the orchestration's
-	Selector      string           // if Hosts is nil, a selector that replaces the orchestration's hosts
-	Scheduled     bool             // a job starts the run, so it skips unreachable hosts
+	Workflow  *model.WorkflowRow
+	Author    model.Actor
+	Hosts     []*model.HostRow // in order; nil selects the orchestration's own hosts
+	Waves     model.Waves      // the fields that are set replace the orchestration's
+	Selector  string           // if Hosts is nil, a selector that replaces the orchestration's hosts
+	Scheduled bool             // a job starts the run, so it skips unreachable hosts
 
 	after, stagedRun string // see model.StepsRun
 	triggered        bool
@@ -35,7 +35,7 @@ type RunRequest struct {
 // permission for every operation on every host. It returns the rollout and, in a dry run, a preview of what each
 // operation would do on the first hosts. It can fail with an Invalid, Forbidden or Conflict error.
 func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, preview model.Plan, err error) {
-	ro = delivery.NewRollout(tx, req.Orchestration.OrgID)
+	ro = delivery.NewRollout(tx, req.Workflow.OrgID)
 	hosts, err := w.planRun(tx.Untracked(), ro, req)
 	if err != nil {
 		return nil, preview, err
@@ -46,7 +46,7 @@ func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, pre
 	gate.Declare(tx, ro.Workflow.OtherHosts(), nil)
 
 	// Whoever last edited the orchestration may not approve the run. An edit in this transaction is the author's own.
-	if old, ok := state.Get[model.OrchestrationRow](tx.Before(), ro.Workflow.ID); ok {
+	if old, ok := state.Get[model.WorkflowRow](tx.Before(), ro.Workflow.ID); ok {
 		gate.WrittenBy(tx, old.Editors...)
 	}
 
@@ -99,38 +99,38 @@ func (w World) previewOperations(
 // at a time), and returns its hosts in order. It stores nothing. It returns an Invalid error if there are no operations
 // or hosts or an operation is invalid, and a Forbidden error if the author lacks a permission.
 func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ []*model.HostRow, err error) {
-	orch := req.Orchestration
+	flow := req.Workflow
 	if req.Selector != "" {
-		redirected := *orch
+		redirected := *flow
 		redirected.Selector = req.Selector
-		orch = &redirected
+		flow = &redirected
 	}
 
 	hosts := req.Hosts
 	if hosts == nil {
-		if hosts, err = w.HostsOf(r, orch, req.Author); err != nil {
+		if hosts, err = w.HostsOf(r, flow, req.Author); err != nil {
 			return nil, err
 		}
 
-		ro.Selector = strings.ToValidUTF8(orch.Selector[:min(len(orch.Selector), maxQuery)], "")
+		ro.Selector = strings.ToValidUTF8(flow.Selector[:min(len(flow.Selector), maxQuery)], "")
 	}
 
 	switch {
-	case len(orch.Operations) == 0:
-		return nil, model.Errorf(model.Invalid, "workflow %q has no steps: add some", orch.Name)
-	case len(hosts) == 0 && orch.Selector != "":
-		return nil, model.Errorf(model.Invalid, "workflow %q has no hosts: none match %.200q", orch.Name, orch.Selector)
+	case len(flow.Operations) == 0:
+		return nil, model.Errorf(model.Invalid, "workflow %q has no steps: add some", flow.Name)
+	case len(hosts) == 0 && flow.Selector != "":
+		return nil, model.Errorf(model.Invalid, "workflow %q has no hosts: none match %.200q", flow.Name, flow.Selector)
 	case len(hosts) == 0:
 		return nil, model.Errorf(model.Invalid,
-			"workflow %q has no hosts: specify a selector, or add hosts to its host groups", orch.Name)
+			"workflow %q has no hosts: specify a selector, or add hosts to its host groups", flow.Name)
 	}
 
-	ro.Title = "Workflow " + orch.Name
+	ro.Title = "Workflow " + flow.Name
 	ro.Action = &model.HostAction{Action: actionWorkflow}
 	ro.Workflow = &model.StepsRun{
-		ID:        orch.ID,
-		Name:      orch.Name,
-		Version:   orch.Version,
+		ID:        flow.ID,
+		Name:      flow.Name,
+		Version:   flow.Version,
 		Author:    req.Author,
 		After:     req.after,
 		Triggered: req.triggered,
@@ -140,14 +140,14 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 
 	// A run always has waves, even with the batch "all", so that it takes turns with other runs of the orchestration.
 	ro.Waves = model.Waves{
-		Batch:       cmp.Or(req.Waves.Batch, orch.Waves.Batch, "1"),
-		MaxFailures: cmp.Or(req.Waves.MaxFailures, orch.Waves.MaxFailures, 1),
+		Batch:       cmp.Or(req.Waves.Batch, flow.Waves.Batch, "1"),
+		MaxFailures: cmp.Or(req.Waves.MaxFailures, flow.Waves.MaxFailures, 1),
 		Canary:      req.Waves.Canary,
-		Check:       cmp.Or(req.Waves.Check, orch.Waves.Check),
-		Soak:        cmp.Or(req.Waves.Soak, orch.Waves.Soak),
+		Check:       cmp.Or(req.Waves.Check, flow.Waves.Check),
+		Soak:        cmp.Or(req.Waves.Soak, flow.Waves.Soak),
 	}
 
-	if ro.Workflow.Operations, err = w.resolve(r, orch, hosts, req.Author); err != nil {
+	if ro.Workflow.Operations, err = w.resolve(r, flow, hosts, req.Author); err != nil {
 		return nil, err
 	}
 
@@ -156,7 +156,7 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 
 // HostsOf returns the hosts of an orchestration in their order. A query selects only those that the actor may read. It
 // can fail with an Invalid error.
-func (w World) HostsOf(r state.Reader, o *model.OrchestrationRow, actor model.Actor) ([]*model.HostRow, error) {
+func (w World) HostsOf(r state.Reader, o *model.WorkflowRow, actor model.Actor) ([]*model.HostRow, error) {
 	if o.Selector == "" {
 		return groupedHosts(r, o.OrgID, o.Hostgroups), nil
 	}
@@ -203,9 +203,9 @@ func groupedHosts(r state.Reader, orgID string, groups []string) []*model.HostRo
 	return hosts
 }
 
-// ValidateOperations checks the time limits of an orchestration's operations, which model.Orchestration.Validate
+// ValidateOperations checks the time limits of an orchestration's operations, which model.ValidateOperations
 // does not cover. It returns an Invalid error that names the operation.
-func ValidateOperations(r state.Reader, o *model.OrchestrationRow) error {
+func ValidateOperations(r state.Reader, o *model.WorkflowRow) error {
 	for i, op := range o.Operations {
 		a := actionOfOperation(r, op)
 		_, err := rebootArguments(&a)
@@ -225,7 +225,7 @@ func ValidateOperations(r state.Reader, o *model.OrchestrationRow) error {
 // name. A host on which the author may not run commands gets the same error as one that does not exist, so that the
 // error reveals nothing.
 func (w World) resolve(
-	r state.Reader, o *model.OrchestrationRow, hosts []*model.HostRow, author model.Actor,
+	r state.Reader, o *model.WorkflowRow, hosts []*model.HostRow, author model.Actor,
 ) (all []model.RunOperation, err error) {
 	for i, row := range o.Operations {
 		op := model.RunOperation{OperationRow: row, Title: operationTitle(r, row)}

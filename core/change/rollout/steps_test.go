@@ -51,12 +51,12 @@ func (p *procedures) group(name string, hosts ...string) {
 }
 
 // define creates an orchestration of the group web from fields of its document.
-func (p *procedures) define(name, fields string) *model.OrchestrationRow {
+func (p *procedures) define(name, fields string) *model.WorkflowRow {
 	p.T.Helper()
 	doc, err := model.Decode[model.Orchestration](
 		[]byte(`{"name": "` + name + `", "orderedHostGroup": [{"hostGroup": {"name": "web"}}], ` + fields + `}`))
 	p.Must(err)
-	var o *model.OrchestrationRow
+	var o *model.WorkflowRow
 	p.Do(func(tx *state.Tx) (err error) {
 		o, err = orchestrate.CreateOrchestration(tx, p.Org, doc)
 		return err
@@ -65,7 +65,7 @@ func (p *procedures) define(name, fields string) *model.OrchestrationRow {
 	return o
 }
 
-func (p *procedures) starting(o *model.OrchestrationRow, author string, id *string) coretest.Write {
+func (p *procedures) starting(o *model.WorkflowRow, author string, id *string) coretest.Write {
 	return func(tx *state.Tx) error {
 		tx.SetActor(author)
 		ro, _, err := p.Runner().World.StartRun(tx, rollout.RunRequest{
@@ -80,7 +80,7 @@ func (p *procedures) starting(o *model.OrchestrationRow, author string, id *stri
 	}
 }
 
-func (p *procedures) run(o *model.OrchestrationRow) (id string) {
+func (p *procedures) run(o *model.WorkflowRow) (id string) {
 	p.T.Helper()
 	p.Do(p.starting(o, "anna", &id))
 	return id

@@ -19,7 +19,7 @@ type trigger struct {
 	reaches func(*model.HostRow) bool
 }
 
-// Trigger starts the orchestrations whose handlers name a setting that the transaction changes, and returns their
+// Trigger starts the orchestrations whose triggers name a setting that the transaction changes, and returns their
 // rollouts. Each orchestration starts once, on the subset of its hosts that have a machine and inherit the setting.
 // write is the request's own rollout, or nil. The runs wait until it has succeeded. Trigger returns any error from
 // StartRun.
@@ -32,8 +32,8 @@ func (w World) Trigger(
 		return nil, nil
 	}
 
-	for _, orch := range triggerable(r, orgID) {
-		hosts, err := w.triggeredHosts(r, orch, triggers, author)
+	for _, flow := range triggerable(r, orgID) {
+		hosts, err := w.triggeredHosts(r, flow, triggers, author)
 		if err != nil {
 			return nil, err
 		}
@@ -42,11 +42,11 @@ func (w World) Trigger(
 			continue
 		}
 
-		if hosts, err = absorbWaitingRuns(tx, orch, write, hosts); err != nil {
+		if hosts, err = absorbWaitingRuns(tx, flow, write, hosts); err != nil {
 			return nil, err
 		}
 
-		req := RunRequest{Orchestration: orch, Author: author, Hosts: hosts, triggered: true}
+		req := RunRequest{Workflow: flow, Author: author, Hosts: hosts, triggered: true}
 		if write != nil {
 			req.after = write.ID
 		}
@@ -58,7 +58,7 @@ func (w World) Trigger(
 
 		// Only a dry run has a preview. Attach it to the transaction, where TriggeredOperations finds it.
 		for _, operations := range preview.Operations {
-			operations.Step = orch.Name
+			operations.Step = flow.Name
 			tx.Note(operations)
 		}
 
@@ -71,15 +71,15 @@ func (w World) Trigger(
 // absorbWaitingRuns cancels the runs of an orchestration that are waiting for a rollout that write has joined, and adds
 // their hosts to the given ones. The orchestration then runs once, after the joined rollout.
 func absorbWaitingRuns(
-	tx *state.Tx, orch *model.OrchestrationRow, write *model.RolloutRow, hosts []*model.HostRow,
+	tx *state.Tx, flow *model.WorkflowRow, write *model.RolloutRow, hosts []*model.HostRow,
 ) ([]*model.HostRow, error) {
-	for _, waiting := range state.List[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(orch.OrgID)) {
+	for _, waiting := range state.List[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(flow.OrgID)) {
 		run := waiting.Workflow
-		if write == nil || run == nil || run.ID != orch.ID || waiting.Outcome != "" {
+		if write == nil || run == nil || run.ID != flow.ID || waiting.Outcome != "" {
 			continue
 		}
 
-		if joined, ok := state.Get[model.RolloutRow](tx, model.RolloutKey(orch.OrgID, run.After)); !ok ||
+		if joined, ok := state.Get[model.RolloutRow](tx, model.RolloutKey(flow.OrgID, run.After)); !ok ||
 			joined.ReplacedBy != write.ID {
 			continue
 		}
@@ -112,16 +112,20 @@ func TriggeredOperations(tx *state.Tx) []model.PlanOperations {
 	return state.Notes[model.PlanOperations](tx)
 }
 
-// Impact predicts which orchestrations a change of the setting key at owner would trigger, with their operations and
-// hosts. It lists only the hosts that the actor may change, and omits an orchestration that has none. The result is not
-// nil.
-func (w World) Impact(r state.Reader, owner model.Owner, key string, actor model.Actor) []model.OrchestrationImpact {
-	all := []model.OrchestrationImpact{}
-	for _, orch := range triggerable(r, owner.OrgID) {
-		impact := model.OrchestrationImpact{Orchestration: model.ImpactedOrchestration{Name: orch.Name}}
+// Impact is a workflow that a change of a setting would trigger.
+type Impact struct {
+	Workflow *model.WorkflowRow
+	Hosts    []model.ImpactedHost
+}
+
+// Impact predicts which workflows a change of the setting key at owner would trigger. It lists only the hosts that the
+// actor may change, and omits a workflow that has none.
+func (w World) Impact(r state.Reader, owner model.Owner, key string, actor model.Actor) (all []Impact) {
+	for _, flow := range triggerable(r, owner.OrgID) {
+		impact := Impact{Workflow: flow}
 
 		// An error is ignored here, because the real write would report it.
-		hosts, _ := w.triggeredHosts(r, orch, []trigger{{key, inheritsFrom(r, owner)}}, actor)
+		hosts, _ := w.triggeredHosts(r, flow, []trigger{{key, inheritsFrom(r, owner)}}, actor)
 		for _, host := range hosts {
 			if w.May(r, actor, host, model.PermOperate) {
 				impact.Hosts = append(impact.Hosts, model.ImpactedHost{
@@ -129,11 +133,6 @@ func (w World) Impact(r state.Reader, owner model.Owner, key string, actor model
 					Environment: lookup.EnvironmentName(r, host.EnvID()),
 				})
 			}
-		}
-
-		for i, op := range orch.Operations {
-			impact.Orchestration.Operations = append(impact.Orchestration.Operations,
-				op.Document(i, lookup.ApplicationName(r, op.AppID)))
 		}
 
 		if len(impact.Hosts) > 0 {
@@ -144,20 +143,20 @@ func (w World) Impact(r state.Reader, owner model.Owner, key string, actor model
 	return all
 }
 
-// triggerable returns the orchestrations with handlers and operations, by name.
-func triggerable(r state.Reader, orgID string) []*model.OrchestrationRow {
-	all := slices.DeleteFunc(state.List[model.OrchestrationRow](r, model.TriggeredOf(orgID)),
-		func(o *model.OrchestrationRow) bool {
+// triggerable returns the orchestrations with triggers and operations, by name.
+func triggerable(r state.Reader, orgID string) []*model.WorkflowRow {
+	all := slices.DeleteFunc(state.List[model.WorkflowRow](r, model.TriggeredOf(orgID)),
+		func(o *model.WorkflowRow) bool {
 			return len(o.Operations) == 0
 		})
 
-	return lookup.SortedByName(all, func(o *model.OrchestrationRow) string { return o.Name })
+	return lookup.SortedByName(all, func(o *model.WorkflowRow) string { return o.Name })
 }
 
 func (w World) triggeredHosts(
-	r state.Reader, o *model.OrchestrationRow, all []trigger, actor model.Actor,
+	r state.Reader, o *model.WorkflowRow, all []trigger, actor model.Actor,
 ) ([]*model.HostRow, error) {
-	own := slices.DeleteFunc(slices.Clone(all), func(t trigger) bool { return !o.TriggeredBy(t.key) })
+	own := slices.DeleteFunc(slices.Clone(all), func(t trigger) bool { return !slices.Contains(o.Triggers, t.key) })
 	if len(own) == 0 {
 		return nil, nil
 	}

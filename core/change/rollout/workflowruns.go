@@ -1,18 +1,21 @@
 package rollout
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// WorkflowRuns returns up to limit runs of an orchestration or a pipeline without their hosts and stages, newest first.
-func (v Viewer) WorkflowRuns(id string, limit int) (docs []model.WorkflowRun) {
+// MaxListedRuns is how many runs of a workflow the API lists.
+const MaxListedRuns = 100
+
+// WorkflowRuns returns up to limit runs of a workflow, newest first. It omits their stages and the steps of their hosts,
+// and lists the hosts only if withHosts is true.
+func (v Viewer) WorkflowRuns(id string, limit int, withHosts bool) (docs []model.WorkflowRun) {
 	stagedRuns := newestRunsFirst(state.List[model.StagedRunRow](v.State, model.RunsOf(id)))
 	for _, run := range stagedRuns[:min(len(stagedRuns), limit)] {
-		docs = append(docs, summaryOf(v.StagedRollout(run)))
+		docs = append(docs, v.StagedSummary(run))
 	}
 
 	for _, ro := range newestFirst(state.List[model.RolloutRow](v.State, model.RunsOf(id))) {
@@ -22,7 +25,12 @@ func (v Viewer) WorkflowRuns(id string, limit int) (docs []model.WorkflowRun) {
 
 		all := v.load(ro)
 		if visible, ok := v.visible(all); ok {
-			docs = append(docs, v.runSummary(all, visible))
+			doc := v.runSummary(all, visible)
+			if withHosts {
+				doc.Hosts = v.hostQueues(visible, false)
+			}
+
+			docs = append(docs, doc)
 		}
 	}
 
@@ -33,7 +41,7 @@ func (v Viewer) WorkflowRuns(id string, limit int) (docs []model.WorkflowRun) {
 // It can fail with a NotFound error.
 func (v Viewer) WorkflowRun(id string) (model.WorkflowRun, error) {
 	if run, ok := v.StagedRun(id); ok {
-		doc := summaryOf(v.StagedRollout(run))
+		doc := v.StagedSummary(run)
 		for _, step := range run.Steps {
 			doc.Stages = append(doc.Stages, v.stageRun(run, step))
 		}
@@ -46,14 +54,24 @@ func (v Viewer) WorkflowRun(id string) (model.WorkflowRun, error) {
 		return model.WorkflowRun{}, ErrNoRun()
 	}
 
+	return v.DescribeRun(ro), nil
+}
+
+// StagedSummary describes a run with stages, but omits the stages.
+func (v Viewer) StagedSummary(run *model.StagedRunRow) model.WorkflowRun {
+	return summaryOf(v.StagedRollout(run))
+}
+
+// DescribeRun describes a rollout as a run of a workflow, with the steps of each host that the caller may see.
+func (v Viewer) DescribeRun(ro *model.RolloutRow) model.WorkflowRun {
 	all := v.load(ro)
 	visible, _ := v.visible(all)
 	doc := v.runSummary(all, visible)
 	if ro.Workflow != nil {
-		doc.Hosts = v.context(all, visible, true).HostQueues
+		doc.Hosts = v.hostQueues(visible, true)
 	}
 
-	return doc, nil
+	return doc
 }
 
 func (v Viewer) stageRun(run *model.StagedRunRow, step model.RunStep) model.WorkflowStageRun {
@@ -62,13 +80,13 @@ func (v Viewer) stageRun(run *model.StagedRunRow, step model.RunStep) model.Work
 		Workflow: step.Workflow,
 		Webhook:  step.Webhook,
 		Rollout:  step.Rollout,
-		Progress: v.stepContext(run, step).Progress,
+		Progress: v.StageProgress(run, step),
 	}
 
 	if ro, err := v.Get(step.Rollout); err == nil && !step.Started.IsZero() {
-		context := v.Context(ro)
-		doc.Hosts = context.HostQueues
-		doc.Reason = context.Reason
+		described := v.DescribeRun(ro)
+		doc.Hosts = described.Hosts
+		doc.Reason = described.Reason
 	}
 
 	return doc
@@ -131,17 +149,23 @@ func currentRollout(run *model.StagedRunRow) (id string) {
 // StagedRollout describes a run of a pipeline as one rollout with the hosts of all its steps, so that users can
 // control every run in the same way.
 func (v Viewer) StagedRollout(run *model.StagedRunRow) model.Rollout {
-	context := v.PipelineContext(run)
+	isForbidden := func(verb string) bool { return !v.MayControlStages(run, verb) }
 	doc := model.Rollout{
 		ID:          run.ID,
 		Description: "Workflow " + run.Name,
 		Workflow:    run.Name,
 		Actor:       run.Actor,
-		Created:     context.Created,
-		Ended:       context.Finished,
-		State:       context.State,
-		Reason:      cmp.Or(context.Error, context.Reason),
-		Actions:     rolloutVerbs(context.Actions),
+		Created:     model.FormatTime(run.Created),
+		Ended:       model.FormatTime(run.Ended),
+		State:       stagedState(v.State, run),
+		Actions:     rolloutVerbs(slices.DeleteFunc(stagedVerbs(v.State, run), isForbidden)),
+	}
+
+	switch current := run.Steps[run.At]; {
+	case doc.State == model.RolloutFailed:
+		doc.Reason = "stage " + current.Title() + ": " + v.StageProgress(run, current).Error
+	case run.Outcome == "" && run.Epoch < v.State.Epoch():
+		doc.Reason = "the cluster was restored or began a new epoch: check that its next steps have not run meanwhile"
 	}
 
 	for _, ro := range v.stageRollouts(run) {

@@ -1,9 +1,7 @@
 package sites
 
 import (
-	"cmp"
 	"fmt"
-	"path"
 	"slices"
 
 	"github.com/muster-hq/muster/core/lookup"
@@ -49,11 +47,8 @@ func destroyedMachines(tx *state.Tx) (destroyed []*model.MachineRow) {
 // title names an object or setting by its path below the organization, such as "roles/web/settings/port".
 func title(r state.Reader, row state.Row) string {
 	place, _ := lookup.PlaceOf(row, r)
-	switch row.(type) {
-	case *model.OrganizationRow:
+	if _, ok := row.(*model.OrganizationRow); ok {
 		return "the organization"
-	case *model.OrchestrationRow, *model.PipelineRow, *model.JobRow:
-		return "workflows/" + path.Base(place.Path)
 	}
 
 	return place.Path
@@ -82,23 +77,8 @@ func EditWarnings(tx *state.Tx, orgID string, isTarget func(model.Owner) bool) (
 
 	// A site describes these types completely.
 	for _, row := range slices.Concat(edited[model.ApplicationRow](tx), edited[model.EnvironmentRow](tx),
-		edited[model.RoleRow](tx), edited[model.OrchestrationRow](tx), edited[model.PipelineRow](tx),
-		edited[model.JobRow](tx)) {
+		edited[model.RoleRow](tx), edited[model.WorkflowRow](tx)) {
 		warn(row.Key(), row, "this change")
-	}
-
-	// A site owns a workflow's schedule through the orchestration or pipeline with the same name.
-	for _, change := range state.Changed[model.JobRow](tx) {
-		job := cmp.Or(change.Old, change.New)
-		if !job.Document.RunsProcedure() {
-			continue
-		}
-
-		if row, err := lookup.ByName[model.OrchestrationRow](tx.Untracked(), orgID, job.Name); err == nil {
-			warn(row.ID, job, "this change")
-		} else if row, err := lookup.ByName[model.PipelineRow](tx.Untracked(), orgID, job.Name); err == nil {
-			warn(row.ID, job, "this change")
-		}
 	}
 
 	for _, row := range slices.Concat(edited[model.OrganizationRow](tx), edited[model.HostRow](tx),

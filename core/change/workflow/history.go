@@ -10,25 +10,22 @@ import (
 
 // History returns up to limit runs of a workflow without their hosts and stages, newest first. It includes the
 // scheduled runs that were missed or did not start for another reason.
-func History(v rollout.Viewer, w Rows, limit int) []model.WorkflowRun {
-	runs := v.WorkflowRuns(w.Object().ID, limit)
-	if w.Job == nil {
-		return runs
-	}
+func History(v rollout.Viewer, w *model.WorkflowRow, limit int) []model.WorkflowRun {
+	runs := v.WorkflowRuns(w.ID, limit, false)
 
-	// A job remembers only the run that it has started last.
-	if w.isOnlyJob() {
-		if run, err := v.WorkflowRun(cmp.Or(w.Job.StagedRun, w.Job.Rollout)); err == nil {
+	// A workflow with an action remembers only the run that it has started last.
+	if w.Kind == model.WithAction {
+		if run, err := v.WorkflowRun(w.Schedule.LastRunID()); err == nil {
 			run.Hosts = nil
 			run.Stages = nil
 			runs = append(runs, run)
 		}
 	}
 
-	for _, unstarted := range slices.Backward(w.Job.Unstarted) {
+	for _, unstarted := range slices.Backward(w.Schedule.Unstarted) {
 		runs = append(runs, model.WorkflowRun{
 			Workflow: w.Name,
-			Actor:    w.Job.Title(),
+			Actor:    w.Title(),
 			Created:  model.FormatTime(unstarted.Time),
 			Ended:    model.FormatTime(unstarted.Time),
 			State:    unstarted.State,
@@ -43,14 +40,14 @@ func History(v rollout.Viewer, w Rows, limit int) []model.WorkflowRun {
 
 // GetRun returns a run of a workflow with its hosts and stages. It returns a NotFound error if the workflow has no such
 // run, or if the caller may not see it.
-func GetRun(v rollout.Viewer, w Rows, id string) (model.WorkflowRun, error) {
+func GetRun(v rollout.Viewer, w *model.WorkflowRow, id string) (model.WorkflowRun, error) {
 	var err error
 	switch {
-	case w.Orchestration != nil:
-		_, err = v.GetRun(w.Orchestration.ID, id)
-	case w.Pipeline != nil:
-		_, err = v.GetStagedRun(w.Pipeline.ID, id)
-	case w.Job == nil || id != cmp.Or(w.Job.StagedRun, w.Job.Rollout):
+	case w.Kind == model.WithSteps:
+		_, err = v.GetRun(w.ID, id)
+	case w.Kind == model.WithStages:
+		_, err = v.GetStagedRun(w.ID, id)
+	case id != w.Schedule.LastRunID():
 		err = rollout.ErrNoRun()
 	}
 

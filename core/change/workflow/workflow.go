@@ -1,216 +1,114 @@
-// Package workflow presents ComodIT's orchestrations, pipelines and jobs as one kind of object, the workflow.
+// Package workflow stores workflows, and starts their scheduled runs. Package rollout carries the runs out.
 //
-// A workflow's steps are stored as an orchestration, and its stages as a pipeline. Its schedule is a job that has the
-// same name and runs that orchestration or pipeline. Every other job is a workflow by itself. See DESIGN.md.
+// A schedule runs with the permissions of its owner: the user or API key that created it, or last changed its action.
+// See DESIGN.md.
 package workflow
 
 import (
-	"slices"
-	"strings"
+	"bytes"
 
-	"github.com/muster-hq/muster/core/change/jobs"
-	"github.com/muster-hq/muster/core/document"
+	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// shownRuns is how many upcoming runs a workflow's document lists.
-const shownRuns = 5
-
-// Rows are the rows that store one workflow. At most one of Orchestration and Pipeline is set. Job is nil if the
-// workflow has no schedule.
-type Rows struct {
-	Name          string // the workflow's name, which differs from the row's if another workflow has that name
-	Orchestration *model.OrchestrationRow
-	Pipeline      *model.PipelineRow
-	Job           *model.JobRow
+// New returns an empty workflow without a name. Its version is 0 until it is stored.
+func New(orgID string, kind model.WorkflowKind) *model.WorkflowRow {
+	w := &model.WorkflowRow{Object: model.NewObject(orgID, orgID, ""), Kind: kind}
+	w.Version = 0
+	return w
 }
 
-// Object returns the row that gives the workflow its ID.
-func (w Rows) Object() model.Object {
+// Create creates a workflow. It can return an Invalid or Forbidden error, or a Conflict error if the name is taken.
+func Create(tx *state.Tx, orgID string, doc model.Workflow, by Caller) (*model.WorkflowRow, error) {
+	kind := model.WithSteps
 	switch {
-	case w.Orchestration != nil:
-		return w.Orchestration.Object
-	case w.Pipeline != nil:
-		return w.Pipeline.Object
+	case doc.Action != nil:
+		kind = model.WithAction
+	case len(doc.Stages) > 0:
+		kind = model.WithStages
 	}
 
-	return w.Job.Object
+	return Replace(tx, New(orgID, kind), doc, by)
 }
 
-// isOnlyJob reports whether the workflow is a job that ComodIT's client has created, without steps or stages.
-func (w Rows) isOnlyJob() bool { return w.Orchestration == nil && w.Pipeline == nil }
-
-// List returns the workflows of an organization, sorted by name.
-func List(r state.Reader, orgID string) (all []Rows) {
-	var names []string
-	for _, row := range lookup.All[model.OrchestrationRow](r, orgID) {
-		names = append(names, row.Name)
+// Replace stores a document as the new version of a workflow. It keeps what the document doesn't show, and writes
+// nothing if nothing changes. It returns the same errors as Create.
+func Replace(tx *state.Tx, old *model.WorkflowRow, doc model.Workflow, by Caller) (*model.WorkflowRow, error) {
+	w := new(*old)
+	if err := Define(tx, w, doc); err != nil {
+		return nil, err
 	}
 
-	for _, row := range lookup.All[model.PipelineRow](r, orgID) {
-		names = append(names, row.Name)
+	// ComodIT's routes store any action, so only a changed one has to be known.
+	if do := w.Action.Do; do != "" && do != old.Action.Do && !IsKnownAction(do) {
+		return nil, errUnknownAction(model.Invalid, do)
 	}
 
-	for _, row := range lookup.All[model.JobRow](r, orgID) {
-		names = append(names, row.Name)
+	if w.Name != old.Name {
+		w.Alias = ""
 	}
 
-	for _, name := range model.Union(names) {
-		all = append(all, storedAs(r, orgID, name)...)
+	if !isSame(old, w) {
+		w.Version++
 	}
 
-	return all
-}
-
-// storedAs returns the workflows whose rows have a name. ComodIT's client can give an orchestration, a pipeline and an
-// unrelated job the same name. The first of them keeps it, and the others get the start of their ID as a suffix.
-func storedAs(r state.Reader, orgID, name string) (all []Rows) {
-	if row, ok := state.Find[model.OrchestrationRow](r, model.ObjectNamed(orgID, name)); ok {
-		all = append(all, Rows{Orchestration: row})
-	}
-
-	if row, ok := state.Find[model.PipelineRow](r, model.ObjectNamed(orgID, name)); ok {
-		all = append(all, Rows{Pipeline: row})
-	}
-
-	if job, ok := state.Find[model.JobRow](r, model.ObjectNamed(orgID, name)); ok {
-		if i := slices.IndexFunc(all, func(w Rows) bool { return w.isRunBy(job) }); i >= 0 {
-			all[i].Job = job
-		} else {
-			all = append(all, Rows{Job: job})
-		}
-	}
-
-	for i := range all {
-		all[i].Name = name
-		if i > 0 {
-			all[i].Name += "-" + strings.ToLower(all[i].Object().ID[:idSuffix])
-		}
-	}
-
-	return all
-}
-
-// idSuffix is how many characters of its ID distinguish a workflow from another one with the same name.
-const idSuffix = 6
-
-// isRunBy reports whether a job runs the workflow's orchestration or pipeline.
-func (w Rows) isRunBy(job *model.JobRow) bool {
-	target, _ := model.ParseJobInput(job.Document.Input) // a job without an input runs neither
-	if w.Orchestration != nil {
-		return target.Orchestration == w.Orchestration.Name
-	}
-
-	return target.Pipeline == w.Pipeline.Name
-}
-
-// Find returns the workflow with a name, or a NotFound error.
-func Find(r state.Reader, orgID, name string) (Rows, error) {
-	withoutSuffix := name[:max(strings.LastIndex(name, "-"), 0)]
-	for _, storedName := range []string{name, withoutSuffix} {
-		for _, w := range storedAs(r, orgID, storedName) {
-			if w.Name == name {
-				return w, nil
-			}
-		}
-	}
-
-	return Rows{}, model.Errorf(model.NotFound, "workflow %.80q not found", name)
-}
-
-// Doc returns the document of a workflow, without the fields that depend on the caller or on sites.
-func Doc(r state.Reader, w Rows) model.Workflow {
-	object := w.Object()
-	doc := model.Workflow{
-		UUID:         object.ID,
-		Version:      object.Version,
-		Name:         w.Name,
-		Organization: lookup.OrganizationName(r, object.OrgID),
-	}
-
+	needsOwner, err := setSchedule(tx, old, w, doc, by)
 	switch {
-	case w.Orchestration != nil:
-		addSteps(r, &doc, w.Orchestration)
-	case w.Pipeline != nil:
-		addStages(r, &doc, w.Pipeline)
-	default:
-		job := w.Job.Document
-		doc.Description = job.Description
-		input := strings.TrimPrefix(strings.Trim(job.Input, "/"), inputPrefix(doc.Organization))
-		doc.ComoditJob = &model.ComoditJob{Action: job.Action, Input: input}
+	case err != nil:
+		return nil, err
+	case needsOwner:
+		return w, PutScheduled(tx, w, by)
+	case isSame(old, w):
+		return w, nil
 	}
 
-	if w.Job != nil {
-		addSchedule(&doc, w.Job)
-	}
-
-	doc.Normalize()
-	return doc
+	return w, Put(tx, w)
 }
 
-// inputPrefix returns how the inputs of an organization's jobs start.
-func inputPrefix(org string) string { return "organizations/" + org + "/" }
+func isSame(a, b any) bool { return bytes.Equal(model.ToJSON(a), model.ToJSON(b)) }
 
-func addSteps(r state.Reader, doc *model.Workflow, row *model.OrchestrationRow) {
-	doc.Description = row.Description
-	doc.Hosts = row.Selector
-	doc.Waves = row.Waves
-	for _, id := range row.Hostgroups {
-		if group, ok := state.Get[model.HostgroupRow](r, id); ok {
-			doc.Hostgroups = append(doc.Hostgroups, group.Name)
+// Put stores a workflow whose schedule was not edited. It returns a Conflict error if its name is taken.
+func Put(tx *state.Tx, w *model.WorkflowRow) error {
+	if _, err := lookup.OrganizationByID(tx, w.OrgID); err != nil {
+		return err
+	}
+
+	if other, err := lookup.ByName[model.WorkflowRow](tx, w.OrgID, w.Name); err == nil && other.ID != w.ID {
+		return model.NameTaken("workflow", w.Name)
+	}
+
+	// ComodIT's routes list each kind of workflow, and all schedules, by their ComoditName.
+	for _, other := range state.List[model.WorkflowRow](tx, model.Namesakes(w.OrgID, w.ComoditName())) {
+		isListedTogether := other.Kind == w.Kind || (other.HasSchedule() && w.HasSchedule())
+		if other.ID != w.ID && isListedTogether {
+			return model.Errorf(model.Conflict, "ComodIT's client would know both %q and %q as %q: rename one of them",
+				w.Name, other.Name, w.ComoditName())
 		}
 	}
 
-	for _, op := range operationsOf(r, row) {
-		doc.Steps = append(doc.Steps, op.Step())
-	}
-
-	for _, handler := range row.Handlers {
-		doc.On = append(doc.On, handler.Triggers...)
-	}
+	return state.Put(tx, w)
 }
 
-func operationsOf(r state.Reader, row *model.OrchestrationRow) (all []model.Operation) {
-	for i, op := range row.Operations {
-		all = append(all, op.Document(i, lookup.ApplicationName(r, op.AppID)))
+// Delete deletes a workflow. Runs of its steps that have started continue. It returns a Conflict error if another
+// workflow runs it, or if it has stages and an open run, which nobody could cancel afterwards.
+func Delete(tx *state.Tx, orgID, id string) error {
+	w, err := lookup.ByID[model.WorkflowRow](tx, orgID, id)
+	if err != nil {
+		return err
 	}
 
-	return all
-}
+	if err := orchestrate.CheckNotInWorkflow(tx, id, "workflow", w.Name); err != nil {
+		return err
+	}
 
-func addStages(r state.Reader, doc *model.Workflow, row *model.PipelineRow) {
-	doc.Description = row.Description
-	for _, stage := range document.Pipeline(r, row).Stages {
-		for _, step := range stage.Steps {
-			flat := model.WorkflowStage{
-				Name:     stage.Name + "/" + step.Name,
-				Workflow: step.Orchestration,
-				Hosts:    step.Selector,
-				Webhook:  step.Webhook,
-			}
-
-			for _, group := range step.Hostgroups {
-				flat.Hostgroups = append(flat.Hostgroups, group.Hostgroup.Name)
-			}
-
-			doc.Stages = append(doc.Stages, flat)
+	for _, run := range state.List[model.StagedRunRow](tx, model.ActiveRolloutsOf(orgID)) {
+		if run.WorkflowID == id {
+			return model.Errorf(model.Conflict, "run %s of workflow %q is still open: let it end, or cancel it", run.ID, w.Name)
 		}
 	}
-}
 
-func addSchedule(doc *model.Workflow, job *model.JobRow) {
-	doc.Schedule = job.Document.Cron
-	doc.At = job.Document.Date
-	doc.Deadline = job.Document.Deadline
-
-	// The scheduler disables a job after its single run, but nobody has paused it.
-	isEnabled, _ := job.Document.On()
-	at, _ := model.ParseTime("at", doc.At) // it was validated
-	hasRunOnce := doc.Schedule == "" && doc.At != "" && !job.LastRun.Before(at)
-	doc.Paused = !isEnabled && !hasRunOnce
-	for _, next := range jobs.Upcoming(job, shownRuns) {
-		doc.NextRuns = append(doc.NextRuns, model.FormatTime(next))
-	}
+	state.Delete[model.WorkflowRow](tx, id)
+	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -22,9 +23,8 @@ const (
 // search collects the objects that contain all the search words.
 type search struct {
 	*matcher
-	words  []string
-	found  []placed[*model.SearchResult]
-	listed map[string]bool // the paths of the organization's objects in found
+	words []string
+	found []placed[*model.SearchResult]
 }
 
 // Search finds the organization's hosts, other objects, settings, files and parameters that contain all words of text,
@@ -35,7 +35,7 @@ type search struct {
 func (f *Fleet) Search(
 	text string, access Access, req PageRequest,
 ) (results []*model.SearchResult, total int, next string, err error) {
-	s := &search{matcher: f.newMatcher(access), words: strings.Fields(strings.ToLower(text)), listed: map[string]bool{}}
+	s := &search{matcher: f.newMatcher(access), words: strings.Fields(strings.ToLower(text))}
 	if len(s.words) > maxSearchWords {
 		return nil, 0, "", model.Errorf(model.Invalid, "q: specify at most %d words", maxSearchWords)
 	}
@@ -118,15 +118,8 @@ func (s *search) addObject(row state.Row) {
 
 	object := named.Base()
 	path := lookup.URLPath(row, s.shared)
-	result := model.SearchResult{Type: row.Table(), Name: object.Name, Path: model.ShownPath(row.Table(), path)}
-	if result.Path != path {
-		result.Type = model.WorkflowType().Name
-	}
-
-	// A workflow with a schedule has two rows.
-	if !s.listed[result.Path] && s.matches(object.ID, object.Name) {
-		s.listed[result.Path] = true
-		s.add(result)
+	if s.matches(object.ID, object.Name) {
+		s.add(model.SearchResult{Type: row.Table(), Name: object.Name, Path: path})
 	}
 
 	s.addSettings(lookup.SettingRows(s.shared, object.ID), object.Name)

@@ -196,7 +196,7 @@ type auditor struct {
 // fields that differ, with secrets masked. ok is false if the change should be omitted, because users would see no
 // difference or the row is not a JSON object.
 func (a *auditor) change(c state.Change) (out model.AuditChange, ok bool) {
-	out = model.AuditChange{Kind: model.ShownKind(c.Table), Action: "updated"}
+	out = model.AuditChange{Kind: c.Table, Action: "updated"}
 	before := c.Old
 	after := c.New
 
@@ -230,7 +230,7 @@ func (a *auditor) change(c state.Change) (out model.AuditChange, ok bool) {
 	} else {
 		// Look in both states, so that deleted parents are found too. A partial path is better than none.
 		place, _ := lookup.PlaceOf(c.Row, a.after, a.before)
-		out.Object = model.ShownPath(c.Table, place.Path)
+		out.Object = place.Path
 		out.EnvID = place.EnvID
 		out.HostID = place.HostID
 	}

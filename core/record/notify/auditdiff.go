@@ -90,8 +90,8 @@ func (d *differ) fieldsOf(path string, b, a map[string]json.RawMessage) {
 			name = path + "." + key
 		}
 
-		// Every job has a list of arguments. A mask in place of an empty one would claim that a secret was set.
-		hasNoArguments := name == "document.operation.arguments" && isEmptyList(before) && isEmptyList(after)
+		// A mask in place of an empty list of arguments would claim that a secret was set.
+		hasNoArguments := name == "schedule.comodit.operation.arguments" && isEmptyList(before) && isEmptyList(after)
 		isMasked := slices.Contains(d.masked, name) && !hasNoArguments
 		isMarked := model.IsMarkedSecret(b, key) || model.IsMarkedSecret(a, key)
 		secret := isMasked || isMarked || isSecretName(key, before, after)

@@ -252,7 +252,7 @@ func (q *queues) wantedBy(e *state.Event) []*model.WebhookRow {
 	out, ok := q.wanting[key]
 	if !ok {
 		for _, w := range q.hooks[e.Org] {
-			if w.Document.Wants(model.ShownKind(e.Kind)) {
+			if w.Document.Wants(e.Kind) {
 				out = append(out, w)
 			}
 		}
@@ -304,9 +304,9 @@ func (q *queues) add(tx *state.Tx, epoch uint64, e *state.Event) (n int, err err
 			ID:     "msg_" + hex.EncodeToString(sum[:16]),
 			OrgID:  w.OrgID,
 			HookID: w.ID,
-			Kind:   model.ShownKind(e.Kind),
+			Kind:   e.Kind,
 			Object: e.Object,
-			Path:   model.ShownPath(e.Kind, lookup.EventPath(tx.Untracked(), e)),
+			Path:   lookup.EventPath(tx.Untracked(), e),
 			Actor:  e.Actor,
 			Note:   model.ParseEventNote(e.Note),
 			Cursor: cursor,

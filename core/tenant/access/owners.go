@@ -30,9 +30,9 @@ func LacksReason(r state.Reader, actor model.Actor, orgID string, permission mod
 	return fmt.Sprintf("%s no longer has the %s permission", account.ActorName(r, actor), permission)
 }
 
-// JobReason explains why a job does not run on its schedule, or returns "".
-func JobReason(r state.Reader, job *model.JobRow) string {
-	return OwnerReason(r, job.Actor, job.OrgID, Level{}, model.PermOperate)
+// ScheduleReason explains why a workflow does not run on its schedule, or returns "".
+func ScheduleReason(r state.Reader, w *model.WorkflowRow) string {
+	return OwnerReason(r, w.Schedule.OwnedBy, w.OrgID, Level{}, model.PermOperate)
 }
 
 // HookReason explains why the webhook or notification channel of an owner receives nothing, or returns "".

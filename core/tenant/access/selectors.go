@@ -87,7 +87,7 @@ func selectorReach(tx *state.Tx, orgID string) revision.Reach {
 func addRegroupedHosts(tx *state.Tx, reach revision.Reach) {
 	for _, change := range state.Changed[model.HostgroupRow](tx) {
 		after := cmp.Or(change.New, &model.HostgroupRow{}).Hosts
-		if change.Old == nil || slices.Equal(change.Old.Hosts, after) || !isUsedByProcedure(tx.Untracked(), change.Old) {
+		if change.Old == nil || slices.Equal(change.Old.Hosts, after) || !isUsedByWorkflow(tx.Untracked(), change.Old) {
 			continue
 		}
 
@@ -103,22 +103,9 @@ func addRegroupedHosts(tx *state.Tx, reach revision.Reach) {
 	}
 }
 
-// isUsedByProcedure reports whether an orchestration or a step of a pipeline acts on a host group.
-func isUsedByProcedure(r state.Reader, group *model.HostgroupRow) bool {
-	var used []string
-	for _, o := range lookup.All[model.OrchestrationRow](r, group.OrgID) {
-		used = append(used, o.Hostgroups...)
-	}
-
-	for _, p := range lookup.All[model.PipelineRow](r, group.OrgID) {
-		for _, stage := range p.Stages {
-			for _, step := range stage.Steps {
-				used = append(used, step.Hostgroups...)
-			}
-		}
-	}
-
-	return slices.Contains(used, group.ID)
+// isUsedByWorkflow reports whether a workflow or one of its stages acts on a host group.
+func isUsedByWorkflow(r state.Reader, group *model.HostgroupRow) bool {
+	return state.Any[model.WorkflowRow](r, model.Naming(group.ID))
 }
 
 // addMatches adds the part of a destination in which the selector can match to a reach.
@@ -143,16 +130,11 @@ func storedSelectors(r state.Reader, orgID string) (all []storedSelector) {
 		}
 	}
 
-	for _, pipeline := range lookup.All[model.PipelineRow](r, orgID) {
-		for _, stage := range pipeline.Stages {
-			for _, step := range stage.Steps {
-				add(step.Selector, "")
-			}
+	for _, w := range lookup.All[model.WorkflowRow](r, orgID) {
+		add(w.Selector, "")
+		for _, stage := range w.Stages {
+			add(stage.Selector, "")
 		}
-	}
-
-	for _, orchestration := range lookup.All[model.OrchestrationRow](r, orgID) {
-		add(orchestration.Selector, "")
 	}
 
 	for _, role := range lookup.All[model.RoleRow](r, orgID) {

@@ -1,7 +1,6 @@
 package offboard
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,12 +12,12 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// handOverAutomation passes their jobs, webhooks, notification channels and discovery rules to the successor. Without
+// handOverAutomation passes their schedules, webhooks, notification channels and discovery rules to the successor. Without
 // one, they stop because of their owner. turnOff also turns them off, so that they neither keep failing nor resume if
 // the owner returns.
 func (d *departure) handOverAutomation(turnOff bool) error {
 	h := handover{departure: d, turnOff: turnOff && d.successor.IsNobody()}
-	return errors.Join(h.jobs(), h.webhooks(), h.channels(), h.discoveries())
+	return errors.Join(h.schedules(), h.webhooks(), h.channels(), h.discoveries())
 }
 
 // handover is one run of handOverAutomation.
@@ -54,10 +53,10 @@ func (h handover) noteLimit(kind, name, reason string) {
 	}
 }
 
-// noteJobLimit warns if the successor may not run a transferred job at all, or not on every host that it could select.
-func (h handover) noteJobLimit(job *model.JobRow) {
-	if reason := access.JobReason(h.tx, job); reason != "" || h.successor.IsNobody() {
-		h.noteLimit("workflow", job.Name, reason)
+// noteScheduleLimit warns if the successor may not run a transferred schedule at all, or not on every host that it could select.
+func (h handover) noteScheduleLimit(w *model.WorkflowRow) {
+	if reason := access.ScheduleReason(h.tx, w); reason != "" || h.successor.IsNobody() {
+		h.noteLimit("workflow", w.Name, reason)
 		return
 	}
 
@@ -65,27 +64,27 @@ func (h handover) noteJobLimit(job *model.JobRow) {
 	needed := []model.Permission{model.PermDeploy, model.PermShell}
 	held := access.GrantsOf(h.tx, h.successor, h.orgID).Everywhere()
 	if missing := slices.DeleteFunc(needed, held.Has); len(missing) > 0 {
-		h.note(KindLimited, "workflow "+job.Name,
+		h.note(KindLimited, "workflow "+w.Name,
 			fmt.Sprintf("it may fail on hosts where %s lacks the %s permission", h.successor.Name, missing[0]))
 	}
 }
 
-func (h handover) jobs() error {
-	for _, stored := range lookup.All[model.JobRow](h.tx, h.orgID) {
-		if !h.loses(stored.Actor) {
+func (h handover) schedules() error {
+	for _, stored := range lookup.All[model.WorkflowRow](h.tx, h.orgID) {
+		if !stored.HasSchedule() || !h.loses(stored.Schedule.OwnedBy) {
 			continue
 		}
 
-		job := *stored
-		job.Actor = h.pass("workflow", job.Name, job.Actor)
-		h.noteJobLimit(&job)
-		job.Version++
+		w := *stored
+		w.Schedule.OwnedBy = h.pass("workflow", w.Name, w.Schedule.OwnedBy)
+		h.noteScheduleLimit(&w)
+		w.Schedule.Version++
 		if h.turnOff {
-			job.Document.Enabled = json.RawMessage("false")
-			job.Next = time.Time{}
+			w.Schedule.Disabled = true
+			w.Schedule.Next = time.Time{}
 		}
 
-		if err := state.Put(h.tx, &job); err != nil {
+		if err := state.Put(h.tx, &w); err != nil {
 			return err
 		}
 	}

@@ -33,8 +33,8 @@ function detailsOf(step) {
  * summaryOf says in a few words what a workflow does.
  * @param {import("../../types.js").Workflow} doc
  */
-function summaryOf({ steps = [], stages, comoditJob }) {
-  if (comoditJob) return `${comoditJob.action} ${comoditJob.input ?? ""}`;
+function summaryOf({ steps = [], stages, action }) {
+  if (action) return Object.values(action).join(" ");
   return stages ? count(stages.length, "stage") : steps.map(nameOfStep).join(", ");
 }
 
@@ -120,7 +120,7 @@ function Details({ org, path, doc }) {
   return html`
     <div class=${doc.nextRuns ? "cols aside" : ""}>
       <div class="stack">
-        ${doc.stages ? html`<${Stages} org=${org} doc=${doc} />` : !doc.comoditJob && html`<${Steps} doc=${doc} />`}
+        ${doc.stages ? html`<${Stages} org=${org} doc=${doc} />` : !doc.action && html`<${Steps} doc=${doc} />`}
         <${TableCard}
           title="History"
           source=${runs}
@@ -206,7 +206,7 @@ const fields = {
 
 /** @param {import("../../types.js").Workflow} doc */
 function toForm(doc) {
-  const type = doc.comoditJob ? "job" : doc.stages ? "stages" : "steps";
+  const type = doc.action ? "action" : doc.stages ? "stages" : "steps";
   const lists = { steps: toYAML(doc.steps ?? []), stages: toYAML(doc.stages ?? []), on: doc.on?.join(" ") };
   return { ...doc, ...lists, type, batch: doc.waves?.batch, maxFailures: doc.waves?.maxFailures };
 }
@@ -248,7 +248,7 @@ function LastRun({ organization, name, lastRun }) {
     : (state ?? "Never");
 }
 
-/** runFields asks for the hosts of one run. Stages and ComodIT's jobs name their own hosts. */
+/** runFields asks for the hosts of one run. Stages and actions name their own hosts. */
 function runFields(doc) {
   if (!doc.steps) return {};
   const hosts = hostsOf(doc);
@@ -259,7 +259,7 @@ function runFields(doc) {
 const nextRunOf = (doc) => (doc.paused ? "Paused" : (doc.nextRuns?.[0] ?? ""));
 
 const kindIn = (org) => ({
-  on: ["workflow", "schedule", "rollout", "change"],
+  on: ["workflow", "rollout", "change"],
   noun: "workflow",
   purpose:
     "A workflow runs steps on one host after another, such as patch, reboot and check. It can run on a schedule.",

@@ -325,7 +325,7 @@ func followRequest(s *session, org string, req model.StoredRequest) error {
 	}
 
 	if req.Run != "" {
-		return (&runFollower{s: s, org: org, name: req.Pipeline, id: req.Run}).follow()
+		return (&runFollower{s: s, org: org, name: req.Workflow, id: req.Run}).follow()
 	}
 
 	if err := printRequest(s, req); err != nil || len(req.Rollouts) == 0 {

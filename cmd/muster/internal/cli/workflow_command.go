@@ -341,8 +341,8 @@ func showWorkflow(s *session, op client.Op) error {
 		steps = append(steps, describeFields(stage))
 	}
 
-	if workflow.ComoditJob != nil {
-		steps = append(steps, describeFields(workflow.ComoditJob))
+	if workflow.Action != nil {
+		steps = append(steps, describeFields(workflow.Action))
 	}
 
 	title := "Steps"

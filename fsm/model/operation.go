@@ -9,29 +9,6 @@ import (
 	"strings"
 )
 
-// Orchestration is a sequence of operations that runs on a set of hosts, by default one host at a time (contract
-// section 3.7).
-type Orchestration struct {
-	UUID         string             `json:"uuid,omitempty"`
-	Version      int                `json:"version,omitempty"`
-	Name         string             `json:"name"`
-	Description  string             `json:"description"`
-	Organization string             `json:"organization"`
-	Operations   []Operation        `json:"applicationsOperations"` // what it does on each host
-	Hostgroups   []OrderedHostgroup `json:"orderedHostGroup"`       // the host groups that it acts on
-	Selector     string             `json:"query,omitempty"`        // selector of its hosts, in place of host groups
-	// Waves controls how many hosts run concurrently. By default, hosts run one at a time and the first failure stops the
-	// run.
-	Waves Waves `json:"waves,omitzero"`
-	SiteMark
-}
-
-// OrderedHostgroup is a host group of an orchestration. In requests only the name of the group is needed.
-type OrderedHostgroup struct {
-	Position  int       `json:"position"` // place in the order of host groups
-	Hostgroup Hostgroup `json:"hostGroup"`
-}
-
 // Operation is one step of an orchestration: a handler of an application, an action on one of its services, or an
 // action of Muster.
 type Operation struct {
@@ -79,67 +56,26 @@ const (
 const (
 	maxOperations      = 50
 	maxOperationsBytes = 32 << 10 // as JSON
-	maxOrderedGroups   = 100
+	maxHostgroups      = 100
 	maxRunQuery        = 500 // bytes
 )
 
-// Validate checks the orchestration's name, host selection, waves (how many hosts run together) and operations, and
-// returns an Invalid error with one message per problem. It doesn't check that the applications and host groups exist.
-func (o *Orchestration) Validate() error {
-	var c checker
-	c.check(CheckName("orchestration", o.Name))
-	switch {
-	case o.Selector != "" && len(o.Hostgroups) > 0:
-		c.fail("specify the hosts in query or in orderedHostGroup, not in both")
-	case (o.Selector != "" && strings.TrimSpace(o.Selector) == "") || len(o.Selector) > maxRunQuery:
-		c.fail(`query: specify a selector of at most %d bytes; "*" selects all hosts`, maxRunQuery)
-	}
-
-	c.orderedGroups(o.Hostgroups)
-	c.check(o.Waves.Validate())
-
-	// A canary is a host that is changed first.
-	if o.Waves.Canary != "" {
-		c.fail("waves: an orchestration has no canary: " +
-			"put that host first in its host group, or name it when you start a run")
-	}
-
-	if len(o.Operations) > maxOperations || len(ToJSON(o.Operations)) > maxOperationsBytes {
-		c.fail("an orchestration has at most %d operations of %d bytes in all: install long scripts with an application",
+// ValidateOperations returns an Invalid error with one message per problem. It doesn't check that applications exist.
+func ValidateOperations(operations []Operation) error {
+	if len(operations) > maxOperations || len(ToJSON(operations)) > maxOperationsBytes {
+		return Errorf(Invalid,
+			"a workflow has at most %d steps of %d bytes in all: install long scripts with an application",
 			maxOperations, maxOperationsBytes)
-		return c.err()
 	}
 
-	for i, op := range o.OrderedOperations() {
+	var c checker
+	for i, op := range operations {
 		if err := op.validate(); err != nil {
-			c.fail("operation %d: %s", i+1, err)
+			c.fail("step %d: %s", i+1, err)
 		}
 	}
 
 	return c.err()
-}
-
-func (c *checker) orderedGroups(groups []OrderedHostgroup) {
-	if len(groups) > maxOrderedGroups {
-		c.fail("there are %d host groups: at most %d are possible", len(groups), maxOrderedGroups)
-		return
-	}
-
-	seen := map[string]bool{}
-	for _, g := range groups {
-		if seen[g.Hostgroup.Name] {
-			c.fail("host group %.80q is given twice: keep one", g.Hostgroup.Name)
-		}
-
-		seen[g.Hostgroup.Name] = true
-	}
-}
-
-// OrderedOperations returns the operations by position. Those with equal positions keep their order.
-func (o *Orchestration) OrderedOperations() []Operation {
-	return slices.SortedStableFunc(slices.Values(o.Operations), func(a, b Operation) int {
-		return cmp.Compare(a.Position, b.Position)
-	})
 }
 
 // validate returns an Invalid error for the first problem with one operation of an orchestration. An operation must be
@@ -292,14 +228,6 @@ func Interpolate(argv []string, value func(name string) (string, bool)) (out []s
 	return out, err
 }
 
-// OrchestrationHandler names the settings that trigger an orchestration (contract section 3.7).
-type OrchestrationHandler struct {
-	UUID     string   `json:"uuid,omitempty"`
-	Version  int      `json:"version,omitempty"`
-	Name     string   `json:"name"`
-	Triggers []string `json:"triggers"` // keys of the settings that trigger it
-}
-
 // OperationRow is the row of an operation.
 type OperationRow struct {
 	AppID         string         `json:"appId,omitempty"`
@@ -318,59 +246,3 @@ func (op OperationRow) Document(position int, application string) Operation {
 		OperationAction: op.OperationAction,
 	}
 }
-
-// OrchestrationRow is the row of an orchestration. It refers to applications and host groups by id.
-type OrchestrationRow struct {
-	Object
-	Description string                 `json:"description,omitempty"`
-	Operations  []OperationRow         `json:"operations,omitempty"` // in the order of their positions
-	Hostgroups  []string               `json:"hostgroups,omitempty"` // ids, in the order of their positions
-	Selector    string                 `json:"query,omitempty"`
-	Waves       Waves                  `json:"waves,omitzero"`
-	Handlers    []OrchestrationHandler `json:"handlers,omitempty"`
-	Editors     []string               `json:"editors,omitempty"` // IDs of the users behind its last edit
-}
-
-// Table names the table of orchestrations.
-func (*OrchestrationRow) Table() string { return "orchestration" }
-
-// Ranges extends Object.Ranges with one range for each application and host group that the orchestration refers to, and
-// with TriggeredOf if settings can trigger it.
-func (o *OrchestrationRow) Ranges() []string {
-	r := o.Object.Ranges()
-	for _, op := range o.Operations {
-		if op.AppID != "" {
-			r = append(r, Naming(op.AppID))
-		}
-	}
-
-	for _, id := range o.Hostgroups {
-		r = append(r, Naming(id))
-	}
-
-	if len(o.Handlers) > 0 {
-		r = append(r, TriggeredOf(o.OrgID))
-	}
-
-	return r
-}
-
-// Permission returns the permission that a run requires on each host.
-func (o *OrchestrationRow) Permission() Permission {
-	if o.Waves.Check != "" || slices.ContainsFunc(o.Operations, func(op OperationRow) bool { return op.Executes() }) {
-		return PermShell
-	}
-
-	return PermOperate
-}
-
-// TriggeredBy reports whether a change of a setting starts the orchestration.
-func (o *OrchestrationRow) TriggeredBy(key string) bool {
-	return slices.ContainsFunc(o.Handlers, func(h OrchestrationHandler) bool { return slices.Contains(h.Triggers, key) })
-}
-
-// Naming returns the range of the orchestrations, or of the pipelines, that name an object.
-func Naming(id string) string { return "names/" + id }
-
-// TriggeredOf returns the range of an organization's orchestrations that have handlers.
-func TriggeredOf(orgID string) string { return "triggered/" + orgID }

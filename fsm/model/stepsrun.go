@@ -118,19 +118,6 @@ type Progress struct {
 	Error    string       `json:"error,omitempty"`
 }
 
-// OrchestrationContext is a run of an orchestration (contract section 3.7). It is a view of a rollout.
-type OrchestrationContext struct {
-	UUID                 string `json:"uuid"` // the id of its rollout
-	Organization         string `json:"organization"`
-	Orchestration        string `json:"orchestration"`        // name of the orchestration when the run started
-	OrchestrationVersion int    `json:"orchestrationVersion"` // version of the orchestration that the run uses
-	CreatedBy            string `json:"createdBy"`            // who started it
-	Created              string `json:"created"`
-	Progress
-	Actions    []string    `json:"actions"`    // what the reader can do now: pause, resume, cancel, restart, skip
-	HostQueues []HostQueue `json:"hostQueues"` // the hosts that the reader may see, in their order
-}
-
 // HostQueue is a host in a run of an orchestration.
 type HostQueue struct {
 	GroupedHost
@@ -153,21 +140,4 @@ type PlanOperations struct {
 	Host       string              `json:"host,omitempty"`       // ENVIRONMENT/HOST
 	Webhook    string              `json:"webhook,omitempty"`    // name of the webhook
 	Operations []OperationProgress `json:"operations,omitempty"` // pending, skipped or failed
-}
-
-// RestartRequest asks a run that has failed to continue.
-type RestartRequest struct {
-	SkipError bool `json:"skipError"` // leave out the host or step that has failed, instead of trying it again
-}
-
-// OrchestrationImpact is an orchestration that a change of a setting would start.
-type OrchestrationImpact struct {
-	Orchestration ImpactedOrchestration `json:"orchestration"`
-	Hosts         []ImpactedHost        `json:"hosts"` // hosts on which it would run
-}
-
-// ImpactedOrchestration is the part of an orchestration that an impact shows.
-type ImpactedOrchestration struct {
-	Name       string      `json:"name"`
-	Operations []Operation `json:"applicationsOperations"` // what it does on each host
 }

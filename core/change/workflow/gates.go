@@ -1,4 +1,4 @@
-package jobs
+package workflow
 
 import (
 	"errors"
@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/core/change/gate"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/resolve"
+	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
@@ -16,62 +17,63 @@ import (
 
 var errHeld = errors.New("a gate holds the run")
 
-// runBlindfolded calls runGated so that the job's actor learns nothing about secrets from a run that has to wait. See
+// runBlindfolded calls runGated so that the schedule's owner learns nothing about secrets from a run that has to wait. See
 // access.Blindfold.
-func (w World) runBlindfolded(tx *state.Tx, j *model.JobRow) (held string, err error) {
+func runBlindfolded(tx *state.Tx, w *model.WorkflowRow, world rollout.World) (held string, err error) {
 	defer resolve.RemoveBlindfold(tx)
 
-	original := *j
-	grants := w.Actions.Grants.Get(tx, j.Actor, j.OrgID)
+	original := *w
+	grants := world.Grants.Get(tx, w.Schedule.OwnedBy, w.OrgID)
 	run := func() (err error) {
-		if held, err = w.runGated(tx, j); err != nil || held != "" {
+		if held, err = runGated(tx, w, world); err != nil || held != "" {
 			return err
 		}
 
 		return resolve.CheckCommittable(tx)
 	}
 
-	access.Blindfold(tx, j.OrgID, grants, grants)
+	access.Blindfold(tx, w.OrgID, grants, grants)
 	if err := tx.Atomic(run); !errors.Is(err, resolve.ErrBlindfolded) {
 		return held, err
 	}
 
-	*j = original
-	access.Blindfold(tx, j.OrgID, grants, access.Uniform(model.AllPermissions))
+	*w = original
+	access.Blindfold(tx, w.OrgID, grants, access.Uniform(model.AllPermissions))
 	err = run()
 	return held, err
 }
 
-// runGated performs a scheduled run of j, subject to the organization's gates: the rules that make a change wait, for
+// runGated performs a scheduled run of w, subject to the organization's gates: the rules that make a change wait, for
 // example for approval. If no gate applies, the run takes effect and held is "".
 //
 // Otherwise the run is rolled back and stored as a request to run the job later, and held is the message to record in
 // the job. If an identical request from an earlier run is still open, no second one is stored.
-func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) {
+func runGated(tx *state.Tx, w *model.WorkflowRow, world rollout.World) (held string, err error) {
 	req := access.Request{
-		Request: gate.Request{OrgID: j.OrgID, Actor: j.Actor},
-		Grants:  w.Actions.Grants.Get(tx, j.Actor, j.OrgID),
+		Request: gate.Request{OrgID: w.OrgID, Actor: w.Schedule.OwnedBy},
+		Grants:  world.Grants.Get(tx, w.Schedule.OwnedBy, w.OrgID),
 
-		DriverKeys: w.Actions.DriverKeys,
+		DriverKeys: world.DriverKeys,
 	}
 
 	if !req.Grants.At("", "").Has(model.PermOperate) {
 		return "", model.Errorf(model.Forbidden, "%s: an administrator can save the workflow again to take it over",
-			access.LacksReason(tx, j.Actor, j.OrgID, model.PermOperate))
+			access.LacksReason(tx, w.Schedule.OwnedBy, w.OrgID, model.PermOperate))
 	}
 
-	jobCopy := *j
+	trial := *w
 
 	// This is the API request that will be replayed if the run has to wait.
 	write := model.StoredWrite{
 		Method: http.MethodPut,
-		Path:   []string{"organizations", lookup.OrganizationName(tx, j.OrgID), "jobs", j.Name, "_run"},
+		Path:   []string{"organizations", lookup.OrganizationName(tx, w.OrgID), "workflows", w.Name, "_run"},
+		Query:  "scheduled=true",
 	}
 
 	// Gates judge a change by its effects, so run a copy of the job first. Returning errHeld rolls the effects back.
 	var verdict access.Verdict
 	err = tx.Atomic(func() (err error) {
-		if _, _, err = w.run(tx, &jobCopy, j.Actor, model.Waves{}); err != nil {
+		if _, _, err = start(tx, &trial, w.Schedule.OwnedBy, model.Waves{}, world); err != nil {
 			return err
 		}
 
@@ -86,8 +88,8 @@ func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) 
 
 		// No gate holds the run back. Keep its effects, and record that it has passed.
 		if !verdict.Holds() {
-			*j = jobCopy
-			return gate.Clear(tx, req.Request, verdict.Verdict, j.Title())
+			*w = trial
+			return gate.Clear(tx, req.Request, verdict.Verdict, w.Title())
 		}
 
 		// The binding is a digest of what the run does. An approval is valid only for the same digest.
@@ -101,7 +103,7 @@ func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) 
 		return "", err
 	}
 
-	for _, row := range gate.List(tx, j.OrgID) {
+	for _, row := range gate.List(tx, w.OrgID) {
 		if requestState, _ := gate.StateOf(tx, row); requestState.Open() && slices.Equal(row.Write.Path, write.Path) &&
 			row.Write.Binding == write.Binding {
 			return "request " + row.ID + " of an earlier run still waits: see muster approval list", nil
@@ -109,7 +111,7 @@ func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) 
 	}
 
 	row, err := gate.Store(tx,
-		model.StoredRequestRow{OrgID: j.OrgID, Actor: j.Actor, Description: "Run " + j.Title(), Write: write},
+		model.StoredRequestRow{OrgID: w.OrgID, Actor: w.Schedule.OwnedBy, Description: "Run " + w.Title(), Write: write},
 		nil, verdict.Verdict)
 	if err != nil {
 		return "", err
