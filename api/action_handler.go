@@ -369,7 +369,7 @@ func (at scope) checkMayAct(r state.Reader, h *model.HostRow, a *model.HostActio
 
 // completePlan adds to the result of a dry run what the request collected while it ran: how its hosts would be divided
 // into waves (batches), notes about gates (approvals and maintenance windows), the selected and skipped hosts, and the
-// orchestrations that it would trigger.
+// workflows that it would trigger.
 func completePlan(c *call, r state.Reader, at scope, plan *model.Plan) {
 	plan.Groups = orchestrate.GroupHosts(plan.Hosts)
 	plan.Adoption = c.selection.Adoption

@@ -27,7 +27,7 @@ const maxEmergency = 200
 
 // gating is a request's state with regard to the gates of environments.
 type gating struct {
-	continued *model.StagedRunRow     // the pipeline run that the request resumes
+	continued *model.StagedRunRow     // the staged run that the request resumes
 	stored    *model.StoredRequestRow // the stored request that the call runs or reviews, or nil
 	isReview  bool                    // the call is a dry run of that request, by a person who may approve it
 	notes     []string                // shown in the plan of a dry run, or sent as warnings
@@ -286,7 +286,7 @@ func describeWrite(c *call, at scope) string {
 	return what
 }
 
-// describeRest describes the steps that remain when a pipeline run continues.
+// describeRest describes the steps that remain when a staged run continues.
 func describeRest(run *model.StagedRunRow) string {
 	var steps []string
 	for _, s := range run.Steps[min(run.At, len(run.Steps)):] {

@@ -94,7 +94,7 @@ func resetKey(c *call, tx *state.Tx, at scope) (any, error) {
 }
 
 // deleteKey deletes the key in the path, and warns about what stops with it. The query parameter transfer_to names a
-// key that takes over its jobs and webhooks.
+// key that takes over its schedules and webhooks.
 func deleteKey(c *call, tx *state.Tx, at scope) (any, error) {
 	key, err := visibleKey(tx, at, c.params["key"])
 	if err != nil {

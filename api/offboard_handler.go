@@ -92,7 +92,7 @@ func offboardRequest(c *call, r state.Reader, at scope) (req offboard.Request, e
 }
 
 // checkMayTransfer returns Forbidden for an API key, which could otherwise obtain other keys' secrets, or make its own
-// jobs outlive it.
+// schedules outlive it.
 func checkMayTransfer(c *call) error {
 	if c.caller.key != nil {
 		return model.Errorf(model.Forbidden, "transfer_to: an API key cannot transfer anything: log in as a person")

@@ -80,7 +80,7 @@ func checkPlan(c *call, tx *state.Tx) (orchestrate.Digests, error) {
 }
 
 // bindRollout makes the request's rollout compare each host with its digest from checkPlan when it reaches the host. It
-// also binds the rollouts of a pipeline or of triggers.
+// also binds the rollouts of a staged run or of triggers.
 func bindRollout(c *call, tx *state.Tx, hosts orchestrate.Digests) error {
 	if hosts == nil {
 		return nil

@@ -150,7 +150,7 @@ func checkMachineAction(c *call, action string) error {
 			return c.srv.cfg.Platforms.Check(ctx, tx, at.host.ID, c.releaseCPUSlot)
 		})
 		if model.CodeOf(err) != model.Conflict {
-			// Other errors, such as a busy node, do not refuse the request. The check is left to the background job.
+			// Other errors, such as a busy node, do not refuse the request. The check is left to the provisioning job.
 			return nil
 		}
 

@@ -300,7 +300,7 @@ func controlRollout(c *call, tx *state.Tx, at scope, verb string) (any, error) {
 
 	// A rollout can be bound to the plan of a reviewed dry run, and the caller can resume it by accepting a new plan. An
 	// earlier approval does not cover that plan, so the hosts that differ may need approval again. If the rollout is the
-	// run of an orchestration, a retry resumes it too.
+	// run of a workflow, a retry resumes it too.
 	if verb == rollout.VerbResume || ro.Workflow != nil {
 		if err := declareNewPlan(c, tx, ro); err != nil {
 			return nil, err

@@ -84,7 +84,7 @@ func (at scope) checkDefinition(tx *state.Tx, w *model.WorkflowRow) error {
 	return rollout.ValidateOperations(tx, w)
 }
 
-// checkMayEditSteps returns Forbidden unless the caller has the permissions that an orchestration needs
+// checkMayEditSteps returns Forbidden unless the caller has the permissions that a workflow needs
 // everywhere in the organization. Schedules and triggers run it with somebody else's permissions, on hosts that are not
 // known yet.
 func (at scope) checkMayEditSteps(w *model.WorkflowRow) error {

@@ -10,8 +10,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// startScheduled runs a workflow as its schedule would, but with the caller's permissions and the waves in the query. It
-// returns the updated row.
+// startScheduled runs a workflow as its schedule would, but with the caller's permissions and the waves in the query.
+// It returns the updated row.
 func startScheduled(c *call, tx *state.Tx, at scope, w *model.WorkflowRow) (*model.WorkflowRow, error) {
 	waves, err := parseWaves(c, tx.Before(), at)
 	if err != nil {
@@ -49,7 +49,7 @@ func startSteps(c *call, tx *state.Tx, at scope, req rollout.RunRequest) (err er
 	return nil
 }
 
-// controlRun applies a verb to the run of an orchestration, and makes the result the request's rollout.
+// controlRun applies a verb to the run of a workflow, and makes the result the request's rollout.
 func controlRun(c *call, tx *state.Tx, at scope, run *model.RolloutRow, verb string) (err error) {
 	if !c.rolloutViewer(tx.Before(), at).May(run, verb) {
 		return errForbidden()
@@ -75,7 +75,7 @@ func controlRun(c *call, tx *state.Tx, at scope, run *model.RolloutRow, verb str
 	return err
 }
 
-// startStages starts a run of a pipeline with the caller's permissions.
+// startStages starts a staged run with the caller's permissions.
 func startStages(c *call, tx *state.Tx, at scope, w *model.WorkflowRow) (*model.StagedRunRow, error) {
 	if waves, err := parseWaves(c, tx.Before(), at); err != nil || waves != (model.Waves{}) {
 		return nil, rollout.ErrStagedWaves()
@@ -93,7 +93,7 @@ func startStages(c *call, tx *state.Tx, at scope, w *model.WorkflowRow) (*model.
 	return run, nil
 }
 
-// controlStagedRun applies a verb to a run of a pipeline, and returns the updated run.
+// controlStagedRun applies a verb to a staged run, and returns the updated run.
 func controlStagedRun(
 	c *call, tx *state.Tx, at scope, run *model.StagedRunRow, verb string,
 ) (*model.StagedRunRow, error) {
@@ -114,13 +114,13 @@ func controlStagedRun(
 	return run, nil
 }
 
-// triggeredRuns holds the orchestration runs that a transaction has started by changing settings.
+// triggeredRuns holds the workflow runs that a transaction has started by changing settings.
 type triggeredRuns struct {
 	runs       []*model.RolloutRow
 	operations []model.PlanOperations // only in a dry run
 }
 
-// triggerRuns starts the orchestrations that are triggered by the settings which a transaction has changed. If one
+// triggerRuns starts the workflows that are triggered by the settings which a transaction has changed. If one
 // cannot run, the whole request fails. It must be called after beginRollout.
 func triggerRuns(c *call, tx *state.Tx, at scope) (err error) {
 	if at.org == nil || c.partOfSite || !c.flag(spec.ParamTriggerWorkflows, true) {

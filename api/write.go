@@ -261,7 +261,7 @@ func writeOnce(c *call, tx *state.Tx, write writeFunc) (reply, error) {
 		return reply{}, err
 	}
 
-	// triggerWarnings names the orchestrations that the change starts. Its argument false means that this is not a dry
+	// triggerWarnings names the workflows that the change starts. Its argument false means that this is not a dry
 	// run.
 	c.warnings = slices.Concat(c.secretWarnings, changeWarnings(tx, at), c.machineWarnings, triggerWarnings(c, false),
 		c.gates.notes, itemWarnings(tx), keyExpiryWarnings(c, tx.Before()), quotaWarnings(c, tx))

@@ -223,7 +223,7 @@ func account() []Section {
 				Path:   "{O}/members/{member}/_offboard",
 				Status: 200,
 				Query: []Param{param[string]("transfer_to",
-					"Member who takes over the person's API keys, jobs, webhooks, notification channels and discovery rules.")},
+					"Member who takes over the person's API keys, schedules, webhooks, notification channels and discovery rules.")},
 				Response: jsonOf[model.Offboarding](),
 				Func:     "OffboardMember",
 				Doc:      "removes a person from an organization, and revokes or transfers everything that acts in their name.",

@@ -61,7 +61,7 @@ func coreOrganizations() []Row {
 	}, groupRows("{O}", "", "organization"), groupRows("{E}", "environment.", "environment"),
 		groupRows("{H}", "host.", "host"),
 		slices.Insert(typeRows("applicationkey", objects{remove: []Param{param[string]("transfer_to",
-			"Name of the API key that takes over this key's jobs, webhooks, channels and discovery rules.")}}), 4, Row{
+			"Name of the API key that takes over this key's schedules, webhooks, channels and discovery rules.")}}), 4, Row{
 			Name:     "applicationkeys.reset",
 			Method:   PUT,
 			Path:     "{O}/applicationkeys/{key}/_reset",

@@ -249,7 +249,7 @@ type JoinRequest struct {
 	Token   string `json:"token"`   // a join token of that cluster
 }
 
-// Schedule has the next times at which a job would run.
+// Schedule has the next times at which a workflow would run.
 type Schedule struct {
 	Runs []string `json:"runs"` // at most five
 }

@@ -152,7 +152,8 @@ func inertFields(w *model.WorkflowRow, doc spec.Job) json.RawMessage {
 	return model.ToJSON(fields)
 }
 
-// DeleteJob deletes a workflow with an action, or only the schedule of another workflow. It can return a NotFound error.
+// DeleteJob deletes a workflow with an action, or only the schedule of another workflow. It can return a NotFound
+// error.
 func DeleteJob(tx *state.Tx, orgID, id string) error {
 	w, ok := state.Edit[model.WorkflowRow](tx, id)
 	if !ok || w.OrgID != orgID || w.Kind == model.WithAction {

@@ -37,7 +37,7 @@ type Object struct {
 	// usesDefaults means that the server adds its driver's parameters and templates to the platform.
 	usesDefaults bool
 
-	// ownerProblem says why a job, webhook or channel on the server has stopped acting, or is "".
+	// ownerProblem says why a schedule, webhook or channel on the server has stopped acting, or is "".
 	ownerProblem string
 
 	renamedFrom  string  // the earlier name that a site specifies, or ""

@@ -1,7 +1,7 @@
-// Package schedule runs scheduled jobs when they are due by the leader's clock.
+// Package schedule runs scheduled workflows when they are due by the leader's clock.
 //
-// A job's effects and the time of its next run are committed in one transaction, so each run happens exactly once, even
-// if the leader dies.
+// A workflow's effects and the time of its next run are committed in one transaction, so each run happens exactly once,
+// even if the leader dies.
 package schedule
 
 import (
@@ -44,17 +44,17 @@ func Run(ctx context.Context, cfg Config) error {
 		cfg.Retry = time.Second
 	}
 
-	// If the cluster's time was set back, the stored next run of a job can be later than its schedule says.
+	// If the cluster's time was set back, the stored next run of a workflow can be later than its schedule says.
 	for _, id := range workflow.Postponed(cfg.Store.Local(), cfg.Now()) {
 		if err := cfg.Store.Update(ctx, func(tx *state.Tx) error { return workflow.ScheduleEarlier(tx, id) }); err != nil {
 			return err
 		}
 	}
 
-	var slow limits.Background // a job with slow templates delays only its own organization
+	var slow limits.Background // a workflow with slow templates delays only its own organization
 	defer slow.Wait()
 	for {
-		// runRound adds the jobs to ws, so that wait returns when one is created or changed.
+		// runRound adds the workflows to ws, so that wait returns when one is created or changed.
 		ws := state.NewWatchSet()
 		next, ran, err := runRound(ctx, cfg, ws, &slow)
 		if err != nil {
@@ -67,12 +67,12 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 }
 
-// runRound runs the scheduled jobs that are due, alternating between organizations, and adds the jobs to ws so that the
-// caller can wait for changes. It stops after maxRound, so that one organization's backlog cannot delay jobs that
-// become due in the meantime.
+// runRound runs the scheduled workflows that are due, alternating between organizations, and adds the workflows to ws
+// so that the caller can wait for changes. It stops after maxRound, so that one organization's backlog cannot delay
+// workflows that become due in the meantime.
 //
-// It returns the time of the next round, which is zero if nothing is scheduled, and whether any job was due. The only
-// error is state.ErrFenced, which means that this node is no longer the leader. Other failures are retried after
+// It returns the time of the next round, which is zero if nothing is scheduled, and whether any workflow was due. The
+// only error is state.ErrFenced, which means that this node is no longer the leader. Other failures are retried after
 // cfg.Retry.
 func runRound(
 	ctx context.Context, cfg Config, ws *state.WatchSet, slow *limits.Background,
@@ -85,7 +85,7 @@ func runRound(
 			return cfg.Now(), true, nil
 		}
 
-		// A slow job continues in the background, and Do returns limits.ErrPending for its organization until it has
+		// A slow workflow continues in the background, and Do returns limits.ErrPending for its organization until it has
 		// finished.
 		err := slow.Do(organizationOf(view, id), func() error { return runOne(ctx, cfg, id) })
 		switch {
@@ -102,10 +102,10 @@ func runRound(
 	return next, len(due) > 0, nil
 }
 
-// maxRound is how long one round may run jobs before it checks which other jobs have become due.
+// maxRound is how long one round may run workflows before it checks which other workflows have become due.
 const maxRound = time.Second
 
-// inFairOrder sorts jobs so that organizations are served round-robin.
+// inFairOrder sorts workflows so that organizations are served round-robin.
 func inFairOrder(r state.Reader, due []string) []string {
 	return limits.RoundRobin(due, func(id string) string { return organizationOf(r, id) }, nil)
 }
@@ -118,7 +118,7 @@ func organizationOf(r state.Reader, id string) string {
 	return ""
 }
 
-// wait waits until the jobs have changed or the time is next. It returns early if jobs have just run, because
+// wait waits until the workflows have changed or the time is next. It returns early if workflows have just run, because
 // the view lacks their effects. It returns ctx's error.
 func wait(ctx context.Context, ws *state.WatchSet, next time.Time, ran bool, now func() time.Time) error {
 	const soon = 20 * time.Millisecond
@@ -135,7 +135,7 @@ func wait(ctx context.Context, ws *state.WatchSet, next time.Time, ran bool, now
 	return ctx.Err()
 }
 
-// runOne runs a job and records its error. It returns only errors of the store.
+// runOne runs a workflow and records its error. It returns only errors of the store.
 func runOne(ctx context.Context, cfg Config, id string) error {
 	err := cfg.Store.Update(ctx, func(tx *state.Tx) error { return workflow.RunDue(tx, id, cfg.World) })
 	switch model.CodeOf(err) {

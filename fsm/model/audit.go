@@ -28,7 +28,7 @@ func NotificationLogOf(orgID string) string { return notificationLogs + orgID }
 // AgentLogOf returns the name of the log of an organization's agents.
 func AgentLogOf(orgID string) string { return agentLogs + orgID }
 
-// OtherLogOf returns the name of the log of everything else, such as work on machines, jobs and deferred plans.
+// OtherLogOf returns the name of the log of everything else, such as work on machines, workflows and deferred plans.
 func OtherLogOf(orgID string) string { return otherLogs + orgID }
 
 // DeliveryLogOf returns the name of the log of the deliveries of a webhook or notification channel.

@@ -201,7 +201,7 @@ type RolloutOutput struct {
 // OutputGroup is a result that one or more hosts share.
 type OutputGroup struct {
 	ID string `json:"id"` // the same for equal results
-	// Step is what ran: command or check. In an orchestration, it includes the number of the operation.
+	// Step is what ran: command or check. In a workflow, it includes the number of the operation.
 	Step       string       `json:"step,omitempty"`
 	State      RolloutState `json:"state"`
 	ExitStatus *int         `json:"exitStatus,omitempty"` // absent unless the program has ended by itself

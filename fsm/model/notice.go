@@ -19,7 +19,7 @@ const (
 	NoticeDrift       = "compError"           // a resource has drifted
 	NoticeProvisioned = "provisioned"         // the agent of a new machine has enrolled
 	NoticeExecute     = "execute"             // an action on a machine
-	NoticeError       = "NOTIFY_ERROR"        // a job, a change or the work on a machine failed
+	NoticeError       = "NOTIFY_ERROR"        // a workflow, a change or the work on a machine failed
 	NoticeAgent       = "AGENT_MESSAGE"       // an agent has enrolled or reported a problem
 	NoticeOffline     = "offline"             // a host has been silent for too long, or is back; not in the contract
 	NoticeGate        = "gate"                // an emergency, or a request that waits or was not run; not in the contract

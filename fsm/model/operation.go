@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Operation is one step of an orchestration: a handler of an application, an action on one of its services, or an
+// Operation is one step of a workflow: a handler of an application, an action on one of its services, or an
 // action of Muster.
 type Operation struct {
 	Position      int            `json:"position"` // place in the order of operations
@@ -19,7 +19,7 @@ type Operation struct {
 	OperationAction
 }
 
-// ServiceAction is what an orchestration does with a service.
+// ServiceAction is what a workflow does with a service.
 type ServiceAction struct {
 	Name   string `json:"name"`
 	Action string `json:"action"` // START, STOP, RESTART, RELOAD, ENABLE, DISABLE or UPDATE
@@ -52,7 +52,7 @@ const (
 	OperationUpgrade      = "upgrade"
 )
 
-// Limits of an orchestration. Each run stores a copy of its operations.
+// Limits of a workflow. Each run stores a copy of its operations.
 const (
 	maxOperations      = 50
 	maxOperationsBytes = 32 << 10 // as JSON
@@ -78,7 +78,7 @@ func ValidateOperations(operations []Operation) error {
 	return c.err()
 }
 
-// validate returns an Invalid error for the first problem with one operation of an orchestration. An operation must be
+// validate returns an Invalid error for the first problem with one operation of a workflow. An operation must be
 // exactly one of three things: a built-in action (such as command or patch), an application's handler, or an
 // action on an application's service.
 func (op *Operation) validate() error {
@@ -115,7 +115,7 @@ func (op *Operation) validate() error {
 	return nil
 }
 
-// validateActionFields returns an Invalid error unless the built-in action of an orchestration's operation is known,
+// validateActionFields returns an Invalid error unless the built-in action of a workflow's operation is known,
 // and only the fields that it uses are set.
 func (a *OperationAction) validateActionFields() error {
 	fieldsByAction := map[string][]string{

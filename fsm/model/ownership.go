@@ -1,6 +1,6 @@
 package model
 
-// OwnerMark is the part of a document that says in whose name an object acts, such as a job or a webhook.
+// OwnerMark is the part of a document that says in whose name an object acts, such as a schedule or a webhook.
 type OwnerMark struct {
 	// Owner is the user or API key whose current permissions limit the object. Not in the contract.
 	Owner string `json:"owner,omitempty" readonly:"true"`
@@ -8,7 +8,7 @@ type OwnerMark struct {
 	OwnerProblem string `json:"ownerProblem,omitempty" readonly:"true"`
 }
 
-// Actor is the user or API key in whose name something acts later, such as a job, a token or a webhook.
+// Actor is the user or API key in whose name something acts later, such as a schedule, a token or a webhook.
 type Actor struct {
 	UserID string `json:"userId,omitempty"`
 	KeyID  string `json:"keyId,omitempty"` // set for an API key

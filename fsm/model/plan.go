@@ -65,7 +65,7 @@ type Plan struct {
 	Confirm     bool        `json:"confirm,omitempty"`  // the selector may match other hosts than meant
 	Warnings    []string    `json:"warnings,omitempty"` // warnings about the selector
 
-	// Operations has what an orchestration or a pipeline would do, for the first hosts of each step.
+	// Operations has what a workflow would do, for the first hosts of each step.
 	Operations []PlanOperations `json:"operations,omitempty"`
 }
 

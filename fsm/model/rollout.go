@@ -233,7 +233,7 @@ type RolloutHostRow struct {
 	Linked   bool   `json:"linked,omitempty"`   // it was not selected, but its settings link to a selected host
 	Follows  bool   `json:"follows,omitempty"`  // its turn only releases the changes that links have caused
 	Destroys string `json:"destroys,omitempty"` // id of the machine that its turn destroys
-	Turn     *Turn  `json:"turn,omitempty"`     // only in the run of an orchestration
+	Turn     *Turn  `json:"turn,omitempty"`     // only in the run of a workflow
 }
 
 // Failing describes the unreleased revisions that a host is failing, as seen from one rollout.

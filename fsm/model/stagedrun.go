@@ -2,18 +2,18 @@ package model
 
 import "time"
 
-// StagedRunRow is a run of a pipeline. Later edits of the pipeline do not change it.
+// StagedRunRow is a staged run: a run of a workflow with stages. Later edits of the workflow do not change it.
 type StagedRunRow struct {
 	ID         string    `json:"id"`
 	OrgID      string    `json:"orgId"`
 	WorkflowID string    `json:"workflowId"`
-	Name       string    `json:"name"` // name of the pipeline
+	Name       string    `json:"name"` // name of the workflow
 	Author     Actor     `json:"author"`
 	Actor      string    `json:"actor"`
 	Created    time.Time `json:"created"`
 	Epoch      uint64    `json:"epoch,omitempty"` // epoch in which a user last started or controlled it
 	Steps      []RunStep `json:"steps"`
-	Scheduled  bool      `json:"scheduled,omitempty"` // a job has started it
+	Scheduled  bool      `json:"scheduled,omitempty"` // a schedule has started it
 
 	At      int          `json:"at,omitempty"` // index of the step whose turn it is
 	Paused  bool         `json:"paused,omitempty"`
@@ -21,11 +21,11 @@ type StagedRunRow struct {
 	Ended   time.Time    `json:"ended,omitzero"`
 }
 
-// RunStep is a step in a run of a pipeline. While an orchestration is running, its rollout has the state.
+// RunStep is a stage in a staged run. While its workflow is running, its rollout has the state.
 type RunStep struct {
 	Stage     string       `json:"stage"`
 	Name      string       `json:"name"`
-	Workflow  string       `json:"workflow,omitempty"` // name of the orchestration
+	Workflow  string       `json:"workflow,omitempty"` // name of the workflow
 	Rollout   string       `json:"rollout,omitempty"`  // ID of its rollout
 	Webhook   string       `json:"webhook,omitempty"`  // name of the webhook
 	WebhookID string       `json:"webhookId,omitempty"`
@@ -45,13 +45,13 @@ func (s RunStep) Title() string {
 	return s.Stage + "/" + s.Name
 }
 
-// Table names the table of runs of pipelines.
+// Table names the table of staged runs.
 func (*StagedRunRow) Table() string { return "stagedrun" }
 
 // Key returns a key in the format of RolloutKey.
 func (p *StagedRunRow) Key() string { return RolloutKey(p.OrgID, p.ID) }
 
-// Ranges returns the runs of the organization and of the pipeline, and the open ones under the names for active
+// Ranges returns the runs of the organization and of the workflow, and the open ones under the names for active
 // rollouts.
 func (p *StagedRunRow) Ranges() []string {
 	if p.Outcome == "" {

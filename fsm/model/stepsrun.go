@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// StepsRun is the copy of an orchestration that its rollout keeps, so that later edits don't affect the run.
+// StepsRun is the copy of a workflow that its rollout keeps, so that later edits don't affect the run.
 type StepsRun struct {
-	ID         string         `json:"id"` // ID of the orchestration
+	ID         string         `json:"id"` // ID of the workflow
 	Name       string         `json:"name"`
 	Version    int            `json:"version"`
 	Operations []RunOperation `json:"operations"`
@@ -16,7 +16,7 @@ type StepsRun struct {
 	// After is the ID of the rollout that triggered the run. It is cleared when that rollout ends.
 	After     string `json:"after,omitempty"`
 	Triggered bool   `json:"triggered,omitempty"` // a setting has started it
-	Scheduled bool   `json:"scheduled,omitempty"` // a job has started it, so it skips unreachable hosts
+	Scheduled bool   `json:"scheduled,omitempty"` // a schedule has started it, so it skips unreachable hosts
 	// StagedRun is the ID of the run in which this run is a stage, until that stage starts.
 	StagedRun string `json:"stagedRun,omitempty"`
 }
@@ -43,10 +43,10 @@ func (r *StepsRun) OtherHosts() (ids []string) {
 	return ids
 }
 
-// RunsOf returns the range of the runs of an orchestration or a pipeline.
+// RunsOf returns the range of the runs of a workflow.
 func RunsOf(id string) string { return "runs/" + id }
 
-// Turn tracks one host's progress through the operations of an orchestration.
+// Turn tracks one host's progress through the operations of a workflow.
 type Turn struct {
 	Position int               `json:"position"`           // position of the host in the run
 	Left     int               `json:"left"`               // operations that have not begun
@@ -118,7 +118,7 @@ type Progress struct {
 	Error    string       `json:"error,omitempty"`
 }
 
-// HostQueue is a host in a run of an orchestration.
+// HostQueue is a host in a run of a workflow.
 type HostQueue struct {
 	GroupedHost
 	Progress
@@ -136,7 +136,7 @@ type OperationProgress struct {
 
 // PlanOperations is what a run would do on one host, or the webhook that it would call.
 type PlanOperations struct {
-	Step       string              `json:"step,omitempty"`       // the pipeline step, as STAGE/STEP
+	Step       string              `json:"step,omitempty"`       // the stage, or the triggered workflow
 	Host       string              `json:"host,omitempty"`       // ENVIRONMENT/HOST
 	Webhook    string              `json:"webhook,omitempty"`    // name of the webhook
 	Operations []OperationProgress `json:"operations,omitempty"` // pending, skipped or failed

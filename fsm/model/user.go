@@ -17,7 +17,7 @@ type User struct {
 	Email    string `json:"email"`             // mail address
 	Admin    bool   `json:"admin,omitempty"`   // the user is a cluster administrator; not in the contract
 	Invited  bool   `json:"invited,omitempty"` // in a group: invited, but not a member yet; not in the contract
-	// Disabled blocks the user's logins, and stops their API keys, tokens, jobs and webhooks. Not in the contract.
+	// Disabled blocks the user's logins, and stops their API keys, tokens, schedules and webhooks. Not in the contract.
 	Disabled bool `json:"disabled,omitempty"`
 }
 

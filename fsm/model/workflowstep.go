@@ -136,7 +136,7 @@ func (s WorkflowStep) validate() error {
 
 func isScript(command string) bool { return strings.HasPrefix(command, "#!") }
 
-// Operation converts a valid step to the operation of an orchestration that performs it.
+// Operation converts a valid step to the operation of a workflow that performs it.
 func (s WorkflowStep) Operation() Operation {
 	var action OperationAction
 	switch {

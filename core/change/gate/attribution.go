@@ -9,7 +9,8 @@ import (
 )
 
 // RecordEditor records the people behind actor as the editors of the workflows that a transaction has edited. A
-// workflow may later run in somebody else's name, and whoever decided what it does must not be able to approve that run.
+// workflow may later run in somebody else's name, and whoever decided what it does must not be able to approve that
+// run.
 //
 // A schedule has its own editors. Otherwise, pausing it would let the author of the steps approve them.
 func RecordEditor(tx *state.Tx, actor model.Actor) error {

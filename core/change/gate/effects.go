@@ -25,7 +25,7 @@ func Declare(tx *state.Tx, hostIDs []string, binds any) { tx.Note(declared{hostI
 // editor is the id of a person who has written what a transaction runs.
 type editor string
 
-// WrittenBy notes who last wrote a job, an orchestration or a pipeline that a transaction runs. Those people cannot
+// WrittenBy notes who last wrote a workflow that a transaction runs. Those people cannot
 // approve it.
 func WrittenBy(tx *state.Tx, people ...string) {
 	for _, id := range people {
@@ -371,7 +371,7 @@ func Binding(tx *state.Tx) (string, error) {
 
 	var actions []string // the order of new rollouts is random
 	for _, ro := range Rollouts(tx) {
-		// The plan shows all of it, and the dry run of a pipeline adds one for its changes.
+		// The plan shows all of it, and the dry run of stages adds one for its changes.
 		if ro.Action == nil && ro.Waves.Check == "" {
 			continue
 		}

@@ -283,7 +283,7 @@ func editDue(tx *state.Tx, key string) (*model.StoredRequestRow, bool) {
 }
 
 // Finish marks a stored request (one that had to wait for an approval or a later time) as done. Call it in the
-// transaction that performs the request's write, so that the request runs only once. run is the pipeline run that the
+// transaction that performs the request's write, so that the request runs only once. run is the staged run that the
 // write continues, or nil. It returns an Unavailable error if the request is not due, and a Conflict error if the write
 // would now do something different, or its API key has changed hands.
 func Finish(tx *state.Tx, key string, rolloutIDs []string, run *model.StagedRunRow) error {
@@ -308,7 +308,7 @@ func Finish(tx *state.Tx, key string, rolloutIDs []string, run *model.StagedRunR
 
 	row.Rollouts = rolloutIDs
 
-	// If the write started a pipeline run, the request refers to that one.
+	// If the write started a staged run, the request refers to that one.
 	for _, started := range state.Created[model.StagedRunRow](tx) {
 		run = started
 	}

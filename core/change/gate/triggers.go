@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// triggerReach returns all environments if a transaction changes what a triggered orchestration does, or when it runs.
+// triggerReach returns all environments if a transaction changes what a triggered workflow does, or when it runs.
 //
 // A scheduled run passes the gates on its own. A triggered run is a side effect of someone else's change and shares its
 // clearance, which may be an emergency, so the gates have to see the edit. Every environment counts because an
@@ -30,7 +30,7 @@ func triggerReach(tx *state.Tx, orgID string) revision.Reach {
 	return reach
 }
 
-// triggeredBehavior returns the fields that decide what an orchestration does as JSON, or nil if no setting triggers
+// triggeredBehavior returns the fields that decide what a workflow does as JSON, or nil if no setting triggers
 // it.
 func triggeredBehavior(w *model.WorkflowRow) []byte {
 	if w == nil || len(w.Triggers) == 0 {

@@ -81,7 +81,7 @@ func WriteApplication(
 }
 
 // updateApplication applies a JSON patch to an application, and stores the result. A rename also updates the links and
-// jobs that refer to the old name.
+// workflows that refer to the old name.
 //
 // It implements UpdateApplication and, if withParts is set, WriteApplication. The parts are the application's files and
 // parameters, which the patch cannot change otherwise. trigger.Force reapplies all resources, even unchanged ones.
@@ -183,8 +183,8 @@ func applyEdit(tx *state.Tx, orgID, appID string, force bool, edit func() error)
 	return edit()
 }
 
-// moveApplicationLinks updates the settings and jobs that refer to a renamed application. A link names its target by a
-// path that can include an application's name.
+// moveApplicationLinks updates the settings and workflows that refer to a renamed application. A link names its target
+// by a path that can include an application's name.
 func moveApplicationLinks(tx *state.Tx, orgID, oldName, newName string) error {
 	if err := moveActionHandlers(tx, orgID, oldName, newName); err != nil {
 		return err
@@ -219,7 +219,7 @@ func moveApplicationLinks(tx *state.Tx, orgID, oldName, newName string) error {
 	return nil
 }
 
-// DeleteApplication deletes an application that no role, orchestration or pipeline uses, and that is not installed by
+// DeleteApplication deletes an application that no role or workflow uses, and that is not installed by
 // hand. Hosts that still have it from a role lose it together with that role. It can fail with a NotFound error, or a
 // Conflict error if it is in use or locked.
 func DeleteApplication(tx *state.Tx, orgID, appID string) error {

@@ -109,7 +109,7 @@ func UpdateHostgroup(
 }
 
 // DeleteHostgroup deletes a host group with its settings, but not its hosts. It can fail with a NotFound error, or a
-// Conflict error if an orchestration names it.
+// Conflict error if a workflow names it.
 func DeleteHostgroup(tx *state.Tx, orgID, id string) error {
 	g, err := lookup.ByID[model.HostgroupRow](tx, orgID, id)
 	if err != nil {

@@ -126,8 +126,8 @@ func checkOrganizationName(r state.Reader, name string) error {
 
 // UpdateOrganization applies a JSON patch to an organization's name, description, drift rule and default waves. The
 // drift rule says how to handle machines that depart from their desired state, and the waves say how many hosts change
-// together. Waves are replaced as a whole. A rename also updates the links and jobs that contain the name. It can fail
-// with a NotFound or Invalid error, or a Conflict error if the name is taken.
+// together. Waves are replaced as a whole. A rename also updates the links and workflows that contain the name. It can
+// fail with a NotFound or Invalid error, or a Conflict error if the name is taken.
 func UpdateOrganization(tx *state.Tx, orgID string, patch []byte) (*model.OrganizationRow, error) {
 	org, ok := state.Edit[model.OrganizationRow](tx, orgID)
 	if !ok {
@@ -241,8 +241,9 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 }
 
 // UpdateEnvironment applies a JSON patch to an environment's name, description, drift rule, default waves (how many
-// hosts change together) and gates (approvals and maintenance windows). A rename also updates the links and jobs that
-// refer to the environment. It can fail with a NotFound or Invalid error, or a Conflict error if the name is taken.
+// hosts change together) and gates (approvals and maintenance windows). A rename also updates the links and workflows
+// that refer to the environment. It can fail with a NotFound or Invalid error, or a Conflict error if the name is
+// taken.
 func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.EnvironmentRow, error) {
 	old, err := lookup.EnvironmentByID(tx, orgID, envID)
 	if err != nil {

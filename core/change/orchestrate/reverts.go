@@ -230,7 +230,7 @@ func checkRestored(tx *state.Tx, diff revision.Diff) error {
 	return delivery.ValidateRoles(tx, diff.OrgID)
 }
 
-// checkDeleted returns a Conflict error if an orchestration names an object that a revert has deleted.
+// checkDeleted returns a Conflict error if a workflow names an object that a revert has deleted.
 func checkDeleted(tx *state.Tx, row state.Row) error {
 	switch row := row.(type) {
 	case *model.ApplicationRow:

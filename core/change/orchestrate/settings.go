@@ -482,7 +482,7 @@ func putSettings(tx *state.Tx, o model.Owner, docs []model.Setting) error {
 	return checkLinkCycles(tx, o, docs)
 }
 
-// moveLinks updates an organization's link settings and job inputs after an object has moved from oldPath to newPath.
+// moveLinks updates an organization's link settings and workflows after an object has moved from oldPath to newPath.
 func moveLinks(tx *state.Tx, orgID, oldPath, newPath string) error {
 	if err := moveActionHosts(tx, orgID, oldPath, newPath); err != nil {
 		return err

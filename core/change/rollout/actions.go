@@ -28,7 +28,7 @@ type World struct {
 	AgentBinary orchestrate.FindAgentBinary // nil: agents cannot be upgraded
 	// Grants returns an actor's permissions. It is nil outside of tests.
 	Grants access.Source
-	// Select returns the hosts of a selector that an actor may read, by name. If it is nil, no orchestration with a query
+	// Select returns the hosts of a selector that an actor may read, by name. If it is nil, no workflow with a query
 	// runs.
 	Select func(r state.Reader, orgID string, actor model.Actor, selector string) ([]*model.HostRow, error)
 	// OrderTTL is how long an agent has to start the order that its host's turn creates. The default is a day.

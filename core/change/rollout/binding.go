@@ -30,7 +30,7 @@ func (w World) Digests(ctx context.Context, tx *state.Tx, ownRollout *model.Roll
 		return nil, err
 	}
 
-	others := map[string][]string{} // from the steps of a pipeline, and the runs that the write triggers
+	others := map[string][]string{} // from the steps of a staged run, and the runs that the write triggers
 	for _, changed := range state.Changed[model.RolloutRow](tx) {
 		// A plan covers its repairs only through its time.
 		if changed.New == nil || slices.Contains(state.Notes[repairing](tx), repairing(changed.New.ID)) {
@@ -60,8 +60,8 @@ func (w World) Digests(ctx context.Context, tx *state.Tx, ownRollout *model.Roll
 	return out, nil
 }
 
-// Terms returns the parts of a plan that do not belong to any host: the waves of the orchestration runs and the steps
-// of the pipeline runs that the dry run tx creates, and the revisions that it promotes or returns from.
+// Terms returns the parts of a plan that do not belong to any host: the waves of the workflow runs and the steps
+// of the staged runs that the dry run tx creates, and the revisions that it promotes or returns from.
 func Terms(tx *state.Tx) (terms []string) {
 	for _, ro := range state.Created[model.RolloutRow](tx) {
 		if run := ro.Workflow; run != nil {
@@ -229,7 +229,7 @@ func Bind(tx *state.Tx, key string, hosts orchestrate.Digests) (err error) {
 	return state.Put(tx, ro)
 }
 
-// BindSteps calls Bind for the orchestration runs that a transaction triggers or creates as steps of a pipeline. Call
+// BindSteps calls Bind for the workflow runs that a transaction triggers or creates as steps of a staged run. Call
 // it after the transaction was compared with its reviewed plan.
 func (w World) BindSteps(ctx context.Context, tx *state.Tx) error {
 	for _, ro := range state.Created[model.RolloutRow](tx) {

@@ -29,7 +29,7 @@ type status struct {
 	*model.RolloutRow
 	rows       []*model.RolloutHostRow
 	planning   bool
-	allSkipped bool // it is the run of an orchestration, and none of its hosts could take part
+	allSkipped bool // it is the run of a workflow, and none of its hosts could take part
 	action     Action
 }
 

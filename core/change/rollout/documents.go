@@ -624,7 +624,7 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 		doc.Reason = row.Reason
 	}
 
-	// Only the hosts of an orchestration run have a Turn.
+	// Only the hosts of a workflow run have a Turn.
 	if row.Turn != nil {
 		v.addTurn(&doc, s, row)
 	}

@@ -43,7 +43,7 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 		return err
 	}
 
-	if decided.Turn != nil { // an orchestration
+	if decided.Turn != nil { // a workflow
 		return w.beginTurn(tx, ro, decided)
 	}
 

@@ -64,7 +64,7 @@ func (o Origin) Includes(site, envID string, handover Handover) bool {
 
 // Handover has, for each environment with promoteFrom, the time of the newest revision that has yet to be promoted to
 // it. An apply leaves its earlier work there to that promotion. The revision may correct a failure, and an apply that
-// kept failing would keep a pipeline from ever promoting it.
+// kept failing would keep a CI workflow from ever promoting it.
 type Handover map[model.TrackID]time.Time
 
 // HandoverOf returns an organization's Handover. If isAdding is set, a transaction is creating such a revision.

@@ -43,7 +43,7 @@ type Cleaner struct {
 	outputDue time.Time
 }
 
-// DeleteOld deletes old command output, and the finished rollouts and pipeline runs that are too old or too many, in
+// DeleteOld deletes old command output, and the finished rollouts and staged runs that are too old or too many, in
 // all organizations. It returns the number of deleted rollouts and how long to wait before the next call.
 func (c *Cleaner) DeleteOld(ctx context.Context, store delivery.Store) (deleted int, next time.Duration, err error) {
 	view, err := store.View(ctx)
@@ -126,7 +126,7 @@ func (c *Cleaner) trimmedLimit(view *state.View, orgID string) int {
 	return min(max(count/2, minRevisions), maxRollouts)
 }
 
-// deleteOldOf applies the retention limits to one organization. It deletes old revisions, pipeline runs and rollouts.
+// deleteOldOf applies the retention limits to one organization. It deletes old revisions, staged runs and rollouts.
 // It returns the number of deleted rollouts, and the time at which something else will be due for deletion, or the zero
 // time.
 func deleteOldOf(
@@ -147,8 +147,8 @@ func deleteOldOf(
 			continue
 		}
 
-		// An expired rollout stays while it is open, while a pipeline or its replacement still needs it, or while a host has
-		// its unreleased revisions.
+		// An expired rollout stays while it is open, while a staged run or its replacement still needs it, or while a host
+		// has its unreleased revisions.
 		_, isUnreleased := state.Get[model.UnreleasedRow](view, ro.Key())
 		successor, replaced := state.Get[model.RolloutRow](view, model.RolloutKey(orgID, ro.ReplacedBy))
 		isNeeded := stageRollouts[ro.ID] || isUnreleased || (replaced && successor.Active)
@@ -197,7 +197,7 @@ func (r *retention) isExpired(ro *model.RolloutRow) bool {
 	return false
 }
 
-// openStageRollouts returns the IDs of the rollouts that belong to open pipeline runs, which may still restart or skip
+// openStageRollouts returns the IDs of the rollouts that belong to open staged runs, which may still restart or skip
 // them.
 func openStageRollouts(r state.Reader, orgID string) map[string]bool {
 	ids := map[string]bool{}

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// GetRun returns a run of an orchestration. It returns a NotFound error if there is none, or if the caller may see none
+// GetRun returns a run of a workflow. It returns a NotFound error if there is none, or if the caller may see none
 // of its hosts.
 func (v Viewer) GetRun(workflowID, id string) (*model.RolloutRow, error) {
 	ro, err := v.Get(id)
@@ -28,8 +28,8 @@ func ErrNoRun() error {
 	return model.Errorf(model.NotFound, "there is no such run: use an ID from muster workflow history")
 }
 
-// hostQueues describes the visible hosts of a run in the order of their turns. If withOperations is true, each host also
-// lists the progress of each operation.
+// hostQueues describes the visible hosts of a run in the order of their turns. If withOperations is true, each host
+// also lists the progress of each operation.
 func (v Viewer) hostQueues(visible status, withOperations bool) (queues []model.HostQueue) {
 	org := lookup.OrganizationName(v.State, visible.OrgID)
 
@@ -84,7 +84,7 @@ func progress(now model.RolloutState, started, ended time.Time) model.Progress {
 	}
 }
 
-// operations returns the progress of every operation of an orchestration on one host, including the operations that
+// operations returns the progress of every operation of a workflow on one host, including the operations that
 // have not started. hostDoc is the host's document, which supplies the reason why a running operation is waiting.
 func (v Viewer) operations(
 	s status, row *model.RolloutHostRow, hostDoc model.RolloutHost,
@@ -123,7 +123,7 @@ func (v Viewer) operations(
 	return docs
 }
 
-// addTurn completes the document of a host in an orchestration run. It lists the changes of all operations so far, and
+// addTurn completes the document of a host in a workflow run. It lists the changes of all operations so far, and
 // names the current operation or says why the next one has not started.
 func (v Viewer) addTurn(doc *model.RolloutHost, s status, row *model.RolloutHostRow) {
 	// row.Changes has only the current operation's changes, so collect all of them in a copy.
@@ -168,7 +168,7 @@ func (v Viewer) mayAt(may func(envID, hostID string) bool, hostID string) bool {
 	return ok && may(h.EnvID(), h.ID)
 }
 
-// mayContinue reports whether the caller may let the commands of an orchestration go on.
+// mayContinue reports whether the caller may let the commands of a workflow go on.
 func (v Viewer) mayContinue(s status) bool {
 	if executesOnItsHosts(s.RolloutRow) && len(v.permitted(s, v.mayExecute)) < len(s.rows) {
 		return false

@@ -136,7 +136,7 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 // step. It returns how long to wait, like advance.
 //
 // An error delays only the rollout itself and the rollouts that take turns with it because they run the same
-// orchestration.
+// workflow.
 func (u Runner) stepOrganization(ctx context.Context, view *state.View, orgID string) (idle time.Duration, err error) {
 	ended, err := delivery.EndWaits(ctx, u.Store, view, orgID)
 	if ended && err == nil {

@@ -19,11 +19,11 @@ import (
 // callPollInterval is how often the StageRunner checks whether a slow webhook has responded.
 const callPollInterval = 100 * time.Millisecond
 
-// maxStagedRuns is how many pipeline runs an organization keeps.
+// maxStagedRuns is how many staged runs an organization keeps.
 const maxStagedRuns = 1000
 
-// StageRunner is the leader's background task that starts the steps of pipelines one after the other. It calls
-// webhooks itself, and leaves orchestrations to the Runner.
+// StageRunner is the leader's background task that starts the steps of staged runs one after the other. It calls
+// webhooks itself, and leaves workflows to the Runner.
 type StageRunner struct {
 	Store delivery.Store
 	World World
@@ -34,15 +34,15 @@ type StageRunner struct {
 	slow *limits.Background // nil outside of Run
 }
 
-// Run works until ctx ends. A slow webhook delays only the pipelines of its organization.
+// Run works until ctx ends. A slow webhook delays only the staged runs of its organization.
 func (u StageRunner) Run(ctx context.Context) error {
 	u.slow = &limits.Background{}
 	defer u.slow.Wait()
-	repeatSteps(ctx, u.Step, func(err error) { u.Log.Warn("a pipeline cannot continue yet", "error", err) })
+	repeatSteps(ctx, u.Step, func(err error) { u.Log.Warn("a staged run cannot continue yet", "error", err) })
 	return nil
 }
 
-// Step advances, for each organization, the oldest pipeline run whose current step can start or end. It returns how
+// Step advances, for each organization, the oldest staged run whose current step can start or end. It returns how
 // long to wait before the next call unless something in ws changes first, and the errors of the runs that could not
 // advance.
 func (u StageRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duration, err error) {
@@ -91,7 +91,7 @@ func stepIsDue(r state.Reader, run *model.StagedRunRow) bool {
 	return false
 }
 
-// advance starts or ends the current step of the pipeline run with the specified key. It does nothing if the run has
+// advance starts or ends the current step of the staged run with the specified key. It does nothing if the run has
 // changed after view.
 //
 // A webhook must be called at most once. So its step is first committed as running, then the call is made, and then the
@@ -165,7 +165,7 @@ func (w World) beginCall(tx *state.Tx, run *model.StagedRunRow) (*model.WebhookR
 	return hook, err
 }
 
-// endCall records a webhook's response, and ends or fails the pipeline step that made the call. It does nothing if the
+// endCall records a webhook's response, and ends or fails the stage that made the call. It does nothing if the
 // run is no longer waiting for that call.
 func endCall(tx *state.Tx, key string, hook *model.WebhookRow, call string, record model.DeliveryRecord) error {
 	run, ok := state.Edit[model.StagedRunRow](tx, key)
@@ -197,7 +197,7 @@ func failStep(tx *state.Tx, run *model.StagedRunRow, why string) error {
 		"run "+run.ID+" has stopped at stage "+step.Title()+": "+step.Error)
 }
 
-// deleteOldStagedRuns deletes an organization's finished pipeline runs that are older than maxAge or not among the
+// deleteOldStagedRuns deletes an organization's finished staged runs that are older than maxAge or not among the
 // newest maxStagedRuns. It returns the time at which the oldest remaining run reaches that age, or the zero time if
 // none remains.
 func deleteOldStagedRuns(
@@ -222,7 +222,7 @@ func deleteOldStagedRuns(
 			return nil
 		})
 		if err != nil {
-			return due, fmt.Errorf("delete old runs of pipelines: %w", err)
+			return due, fmt.Errorf("delete old staged runs: %w", err)
 		}
 	}
 

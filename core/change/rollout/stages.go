@@ -12,22 +12,22 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxOpenStagedRuns is how many runs of pipelines an organization may have open.
+// maxOpenStagedRuns is how many staged runs an organization may have open.
 const maxOpenStagedRuns = 50
 
-// StagedRequest asks for a run of a pipeline.
+// StagedRequest asks for a staged run.
 type StagedRequest struct {
 	Workflow  *model.WorkflowRow
 	Author    model.Actor
-	Scheduled bool // a job starts the run, so it skips unreachable hosts
+	Scheduled bool // a schedule starts the run, so it skips unreachable hosts
 }
 
-// StartStages stores a new run of a pipeline, which is a sequence of orchestrations and webhook calls, and returns it
-// with a preview. It also creates the rollout of each orchestration step right away, waiting for its turn, so that the
+// StartStages stores a new staged run, which is a sequence of workflows and webhook calls, and returns it
+// with a preview. It also creates the rollout of each workflow step right away, waiting for its turn, so that the
 // permissions and hosts of all steps are checked as part of the request. An earlier run that has failed is canceled.
 //
 // The preview lists hosts only in a dry run. It can fail with an Invalid or Forbidden error, or a Conflict error if the
-// pipeline is already running, or too many runs are open.
+// workflow is already running, or too many runs are open.
 func (w World) StartStages(
 	tx *state.Tx, req StagedRequest,
 ) (*model.StagedRunRow, model.Plan, error) {
@@ -49,7 +49,7 @@ func (w World) StartStages(
 		return nil, preview, err
 	}
 
-	// If the run needs approval, whoever last edited the pipeline may not be the one who approves it.
+	// If the run needs approval, whoever last edited the workflow may not be the one who approves it.
 	gate.WrittenBy(tx, flow.Editors...)
 	for _, stage := range flow.Stages {
 		planned, err := w.addStep(tx, run, stage)
@@ -67,7 +67,7 @@ func (w World) StartStages(
 	return run, preview, state.Put(tx, run)
 }
 
-// ErrStagedWaves returns the error for a request that specifies waves for a pipeline.
+// ErrStagedWaves returns the error for a request that specifies waves for a workflow with stages.
 func ErrStagedWaves() error {
 	return model.Errorf(model.Invalid,
 		"a workflow with stages takes no batch, max_failures, canary, check or soak: "+
@@ -102,7 +102,7 @@ func (w World) checkStep(r state.Reader, orgID string, step model.StageRow, auth
 	return err
 }
 
-// stepRequest returns the request for the orchestration of a step.
+// stepRequest returns the request for the workflow of a step.
 func stepRequest(r state.Reader, orgID string, step model.StageRow, author model.Actor) (req RunRequest, err error) {
 	req.Author = author
 	req.Selector = step.Selector
@@ -114,8 +114,8 @@ func stepRequest(r state.Reader, orgID string, step model.StageRow, author model
 	return req, err
 }
 
-// endEarlierRun cancels the open run of a pipeline if it has failed. It returns a Conflict error if that run has not
-// failed, or if the organization has too many open runs.
+// endEarlierRun cancels the open staged run of a workflow if it has failed. It returns a Conflict error if that run has
+// not failed, or if the organization has too many open runs.
 func endEarlierRun(tx *state.Tx, p *model.WorkflowRow) error {
 	open := state.List[model.StagedRunRow](tx, model.ActiveRolloutsOf(p.OrgID))
 	i := slices.IndexFunc(open, func(run *model.StagedRunRow) bool { return run.WorkflowID == p.ID })
@@ -136,8 +136,8 @@ func endEarlierRun(tx *state.Tx, p *model.WorkflowRow) error {
 	return err
 }
 
-// addStep appends a pending step to a pipeline run, and returns a preview of the step. For a webhook, it checks that
-// the author may call it. For an orchestration, it creates the rollout, which waits until the StageRunner reaches
+// addStep appends a pending step to a staged run, and returns a preview of the step. For a webhook, it checks that
+// the author may call it. For a workflow, it creates the rollout, which waits until the StageRunner reaches
 // the step.
 func (w World) addStep(
 	tx *state.Tx, run *model.StagedRunRow, step model.StageRow,
@@ -160,7 +160,7 @@ func (w World) addStep(
 		return preview, err
 	}
 
-	// This makes the rollout wait until the pipeline reaches the step.
+	// This makes the rollout wait until the run reaches the step.
 	req.stagedRun = run.ID
 	req.Scheduled = run.Scheduled
 	ro, preview, err := w.StartRun(tx, req)
@@ -190,7 +190,7 @@ func (w World) webhookOf(r state.Reader, run *model.StagedRunRow, id string) (*m
 	return hook, nil
 }
 
-// addToPlan merges the plan of one step into the plan of its pipeline.
+// addToPlan merges the plan of one step into the plan of its run.
 func addToPlan(all *model.Plan, one model.Plan, step string) {
 	for _, operations := range one.Operations {
 		operations.Step = step
@@ -223,7 +223,7 @@ func rolloutOf(r state.Reader, run *model.StagedRunRow, step model.RunStep) (sta
 	return load(r, ro), true
 }
 
-// stepState returns the state of a step. A running orchestration step has the state of its rollout.
+// stepState returns the state of a step. A running workflow step has the state of its rollout.
 func stepState(r state.Reader, run *model.StagedRunRow, step model.RunStep) model.RolloutState {
 	if step.State != model.RolloutRunning {
 		return step.State
@@ -257,7 +257,7 @@ func stagedState(r state.Reader, run *model.StagedRunRow) model.RolloutState {
 	return model.RolloutRunning
 }
 
-// StagedStateOf returns the state of a run of a pipeline, and whether it can still go on. The state is "" if the run
+// StagedStateOf returns the state of a staged run, and whether it can still go on. The state is "" if the run
 // does not exist.
 func StagedStateOf(r state.Reader, orgID, id string) (now model.RolloutState, open bool) {
 	run, ok := state.Get[model.StagedRunRow](r, model.RolloutKey(orgID, id))
@@ -290,8 +290,8 @@ func stagedVerbs(r state.Reader, run *model.StagedRunRow) []string {
 // canContinue reports whether the rollout of a failed step has hosts to continue with.
 func (s status) canContinue() bool { return s.Outcome == "" && (!s.allSkipped || s.planning) }
 
-// ControlStages applies a verb, such as pause or cancel, to a run of a pipeline, and returns the updated run. If the
-// current step is an orchestration that can continue, the verb is passed on to ControlRun. Otherwise VerbSkip skips the
+// ControlStages applies a verb, such as pause or cancel, to a staged run, and returns the updated run. If the
+// current step is a workflow that can continue, the verb is passed on to ControlRun. Otherwise VerbSkip skips the
 // failed step, and VerbRestart calls a failed webhook again.
 //
 // It returns a Conflict error if the verb is not possible in the run's state.
@@ -323,8 +323,8 @@ func ControlStages(tx *state.Tx, old *model.StagedRunRow, verb string) (*model.S
 	return run, state.Put(tx, run)
 }
 
-// controlStep applies a verb that is known to be possible to the current step of a pipeline run. Canceling ends all
-// remaining steps. The other verbs are passed on to the step's orchestration if it can continue, and otherwise skip or
+// controlStep applies a verb that is known to be possible to the current step of a staged run. Canceling ends all
+// remaining steps. The other verbs are passed on to the step's workflow if it can continue, and otherwise skip or
 // reset the failed step. The caller stores run.
 func controlStep(tx *state.Tx, run *model.StagedRunRow, verb string) (err error) {
 	view := tx.Before()
@@ -388,7 +388,7 @@ func endStep(tx *state.Tx, run *model.StagedRunRow, result model.RolloutState) {
 	}
 }
 
-// GetStagedRun returns a run of a pipeline. It can fail with a NotFound error.
+// GetStagedRun returns a staged run. It can fail with a NotFound error.
 func (v Viewer) GetStagedRun(workflowID, id string) (*model.StagedRunRow, error) {
 	run, ok := state.Get[model.StagedRunRow](v.State, model.RolloutKey(v.OrgID, id))
 	if !ok || run.WorkflowID != workflowID {
@@ -398,7 +398,7 @@ func (v Viewer) GetStagedRun(workflowID, id string) (*model.StagedRunRow, error)
 	return run, nil
 }
 
-// MayControlStages reports whether the caller may apply a verb to a pipeline run. That requires permission to operate the
+// MayControlStages reports whether the caller may apply a verb to a staged run. That requires permission to operate the
 // organization, and to apply the verb to the rollout of every remaining step.
 func (v Viewer) MayControlStages(run *model.StagedRunRow, verb string) bool {
 	mayOperate := v.Grants.At("", "").Has(model.PermOperate)

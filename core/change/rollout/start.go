@@ -1,7 +1,7 @@
 // Package rollout delivers changes to many hosts in waves.
 //
 // A rollout tracks one request across its hosts. The request is either an edit of the desired state, whose changes are
-// held until their wave, or an action on a selection of hosts, such as a command or an orchestration. A host's turn is
+// held until their wave, or an action on a selection of hosts, such as a command or a workflow. A host's turn is
 // its share of that work. World starts rollouts, Runner advances them on the leader, and Viewer reports their progress.
 // See DESIGN.md.
 package rollout

@@ -15,23 +15,23 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// actionWorkflow is the action of the rollout of an orchestration. Only StartRun creates it.
+// actionWorkflow is the action of the rollout of a workflow. Only StartRun creates it.
 const actionWorkflow = "workflow"
 
-// RunRequest asks for a run of an orchestration.
+// RunRequest asks for a run of a workflow.
 type RunRequest struct {
 	Workflow  *model.WorkflowRow
 	Author    model.Actor
-	Hosts     []*model.HostRow // in order; nil selects the orchestration's own hosts
-	Waves     model.Waves      // the fields that are set replace the orchestration's
-	Selector  string           // if Hosts is nil, a selector that replaces the orchestration's hosts
-	Scheduled bool             // a job starts the run, so it skips unreachable hosts
+	Hosts     []*model.HostRow // in order; nil selects the workflow's own hosts
+	Waves     model.Waves      // the fields that are set replace the workflow's
+	Selector  string           // if Hosts is nil, a selector that replaces the workflow's hosts
+	Scheduled bool             // a schedule starts the run, so it skips unreachable hosts
 
 	after, stagedRun string // see model.StepsRun
 	triggered        bool
 }
 
-// StartRun starts a run of an orchestration by storing a rollout with a copy of its operations. The author must have
+// StartRun starts a run of a workflow by storing a rollout with a copy of its operations. The author must have
 // permission for every operation on every host. It returns the rollout and, in a dry run, a preview of what each
 // operation would do on the first hosts. It can fail with an Invalid, Forbidden or Conflict error.
 func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, preview model.Plan, err error) {
@@ -45,7 +45,7 @@ func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, pre
 	// of others.
 	gate.Declare(tx, ro.Workflow.OtherHosts(), nil)
 
-	// Whoever last edited the orchestration may not approve the run. An edit in this transaction is the author's own.
+	// Whoever last edited the workflow may not approve the run. An edit in this transaction is the author's own.
 	if old, ok := state.Get[model.WorkflowRow](tx.Before(), ro.Workflow.ID); ok {
 		gate.WrittenBy(tx, old.Editors...)
 	}
@@ -76,7 +76,7 @@ func (w World) previewOperations(
 
 		scriptsShown = max(scriptsShown, len(operations))
 
-		// The plan of a pipeline or a trigger does not show waves, so list the health check as an operation.
+		// The plan of a staged run or a trigger does not show waves, so list the health check as an operation.
 		if check := ro.Waves.Check; check != "" && len(operations) > 0 {
 			operations = append(operations, model.OperationProgress{
 				Position: len(operations),
@@ -95,7 +95,7 @@ func (w World) previewOperations(
 	return all
 }
 
-// planRun fills in ro as the rollout for a run of an orchestration, with its operations and waves (how many hosts work
+// planRun fills in ro as the rollout for a run of a workflow, with its operations and waves (how many hosts work
 // at a time), and returns its hosts in order. It stores nothing. It returns an Invalid error if there are no operations
 // or hosts or an operation is invalid, and a Forbidden error if the author lacks a permission.
 func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ []*model.HostRow, err error) {
@@ -138,7 +138,7 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 		StagedRun: req.stagedRun,
 	}
 
-	// A run always has waves, even with the batch "all", so that it takes turns with other runs of the orchestration.
+	// A run always has waves, even with the batch "all", so that it takes turns with other runs of the workflow.
 	ro.Waves = model.Waves{
 		Batch:       cmp.Or(req.Waves.Batch, flow.Waves.Batch, "1"),
 		MaxFailures: cmp.Or(req.Waves.MaxFailures, flow.Waves.MaxFailures, 1),
@@ -154,7 +154,7 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 	return hosts, w.checkHosts(r, ro, hosts)
 }
 
-// HostsOf returns the hosts of an orchestration in their order. A query selects only those that the actor may read. It
+// HostsOf returns the hosts of a workflow in their order. A query selects only those that the actor may read. It
 // can fail with an Invalid error.
 func (w World) HostsOf(r state.Reader, o *model.WorkflowRow, actor model.Actor) ([]*model.HostRow, error) {
 	if o.Selector == "" {
@@ -203,7 +203,7 @@ func groupedHosts(r state.Reader, orgID string, groups []string) []*model.HostRo
 	return hosts
 }
 
-// ValidateOperations checks the time limits of an orchestration's operations, which model.ValidateOperations
+// ValidateOperations checks the time limits of a workflow's operations, which model.ValidateOperations
 // does not cover. It returns an Invalid error that names the operation.
 func ValidateOperations(r state.Reader, o *model.WorkflowRow) error {
 	for i, op := range o.Operations {
@@ -221,7 +221,7 @@ func ValidateOperations(r state.Reader, o *model.WorkflowRow) error {
 	return nil
 }
 
-// resolve returns the operations of an orchestration for a run, with their titles and the IDs of the hosts that they
+// resolve returns the operations of a workflow for a run, with their titles and the IDs of the hosts that they
 // name. A host on which the author may not run commands gets the same error as one that does not exist, so that the
 // error reveals nothing.
 func (w World) resolve(
@@ -298,7 +298,7 @@ func operationTitle(r state.Reader, op model.OperationRow) string {
 }
 
 // checkHosts verifies that a run can start on all of its hosts. If the author may not change some of them, or run
-// commands on them where the orchestration does, it returns an *orchestrate.InUseError with the code Forbidden that
+// commands on them where the workflow does, it returns an *orchestrate.InUseError with the code Forbidden that
 // lists them. It returns an Invalid error if a host with a machine lacks a value, such as a label, that a command
 // refers to.
 func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.HostRow) error {
@@ -335,13 +335,13 @@ func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.H
 	return nil
 }
 
-// executesOnItsHosts reports whether a rollout is an orchestration whose hosts run commands in their turns.
+// executesOnItsHosts reports whether a rollout is a workflow whose hosts run commands in their turns.
 func executesOnItsHosts(ro *model.RolloutRow) bool {
 	own := func(op model.RunOperation) bool { return op.Executes() && op.HostID == "" }
 	return ro.Workflow != nil && (ro.Waves.Check != "" || slices.ContainsFunc(ro.Workflow.Operations, own))
 }
 
-// sameWorkflow reports whether two rollouts are runs of one orchestration.
+// sameWorkflow reports whether two rollouts are runs of one workflow.
 func sameWorkflow(a, b *model.RolloutRow) bool {
 	return a.Workflow != nil && b.Workflow != nil && a.Workflow.ID == b.Workflow.ID
 }
@@ -395,7 +395,7 @@ func (s status) skippable(r state.Reader) []*model.RolloutHostRow {
 	return nil
 }
 
-// ControlRun pauses, resumes, cancels, restarts or skips ahead in a run of an orchestration, depending on verb, and
+// ControlRun pauses, resumes, cancels, restarts or skips ahead in a run of a workflow, depending on verb, and
 // returns the updated row. It is like Control, but has two verbs in place of VerbRetry. VerbRestart continues at the
 // operations that failed. VerbSkip continues without the failed hosts, or without the unreachable host that the run is
 // waiting for.

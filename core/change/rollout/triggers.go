@@ -19,8 +19,8 @@ type trigger struct {
 	reaches func(*model.HostRow) bool
 }
 
-// Trigger starts the orchestrations whose triggers name a setting that the transaction changes, and returns their
-// rollouts. Each orchestration starts once, on the subset of its hosts that have a machine and inherit the setting.
+// Trigger starts the workflows whose triggers name a setting that the transaction changes, and returns their
+// rollouts. Each workflow starts once, on the subset of its hosts that have a machine and inherit the setting.
 // write is the request's own rollout, or nil. The runs wait until it has succeeded. Trigger returns any error from
 // StartRun.
 func (w World) Trigger(
@@ -68,8 +68,8 @@ func (w World) Trigger(
 	return runs, nil
 }
 
-// absorbWaitingRuns cancels the runs of an orchestration that are waiting for a rollout that write has joined, and adds
-// their hosts to the given ones. The orchestration then runs once, after the joined rollout.
+// absorbWaitingRuns cancels the runs of a workflow that are waiting for a rollout that write has joined, and adds
+// their hosts to the given ones. The workflow then runs once, after the joined rollout.
 func absorbWaitingRuns(
 	tx *state.Tx, flow *model.WorkflowRow, write *model.RolloutRow, hosts []*model.HostRow,
 ) ([]*model.HostRow, error) {
@@ -143,7 +143,7 @@ func (w World) Impact(r state.Reader, owner model.Owner, key string, actor model
 	return all
 }
 
-// triggerable returns the orchestrations with triggers and operations, by name.
+// triggerable returns the workflows with triggers and operations, by name.
 func triggerable(r state.Reader, orgID string) []*model.WorkflowRow {
 	all := slices.DeleteFunc(state.List[model.WorkflowRow](r, model.TriggeredOf(orgID)),
 		func(o *model.WorkflowRow) bool {
@@ -186,7 +186,7 @@ func changedSettings(tx *state.Tx, write *model.RolloutRow) (all []trigger) {
 			s := cmp.Or(c.New, c.Old)
 			inherits := inheritsFrom(r, s.Owner)
 
-			// A track that holds the setting back triggers the orchestration when it is promoted.
+			// A track that holds the setting back triggers the workflow when it is promoted.
 			all = append(all, trigger{s.BaseKey(), func(h *model.HostRow) bool {
 				return inherits(h) && !revision.Holds(r, revision.TrackOf(r, h.EnvID()), state.NameOf(s))
 			}})

@@ -27,7 +27,7 @@ func selectedHost(ro *model.RolloutRow, h *model.HostRow, position int) *model.R
 	return row
 }
 
-// inTurnOrder compares hosts by their position in an orchestration, or else by name.
+// inTurnOrder compares hosts by their position in a workflow, or else by name.
 func inTurnOrder(a, b *model.RolloutHostRow) int {
 	if a.Turn != nil && b.Turn != nil {
 		return cmp.Compare(a.Turn.Position, b.Turn.Position)
@@ -36,7 +36,7 @@ func inTurnOrder(a, b *model.RolloutHostRow) int {
 	return cmp.Compare(a.Name, b.Name)
 }
 
-// isBetweenOperations reports whether a host has its turn in an orchestration, and its next operation has not begun.
+// isBetweenOperations reports whether a host has its turn in a workflow, and its next operation has not begun.
 func isBetweenOperations(row *model.RolloutHostRow) bool {
 	if row.Turn == nil || row.State != model.RolloutRunning || row.Turn.Left == 0 {
 		return false
@@ -45,8 +45,8 @@ func isBetweenOperations(row *model.RolloutHostRow) bool {
 	return row.Turn.Last() == nil || row.Turn.Last().State != model.RolloutRunning
 }
 
-// hadNothingToDo reports whether a host was skipped only because it needed none of an orchestration's built-in actions,
-// for example because it has no updates. Unlike a host that lacks the orchestration's application, it is as it should
+// hadNothingToDo reports whether a host was skipped only because it needed none of a workflow's built-in actions,
+// for example because it has no updates. Unlike a host that lacks the workflow's application, it is as it should
 // be.
 func hadNothingToDo(ro *model.RolloutRow, row *model.RolloutHostRow) bool {
 	if row.Turn == nil || row.Turn.Left > 0 {
@@ -71,8 +71,8 @@ func isAtPowerOperation(ro *model.RolloutRow, row *model.RolloutHostRow) bool {
 	return ro.Workflow.Operations[max(len(row.Turn.Begun)-1, 0)].Action == model.OperationPower
 }
 
-// nextOperation decides the next step of an orchestration run. It returns false if there is nothing specific to
-// orchestrations to do, so that the general rules for rollouts apply.
+// nextOperation decides the next step of a workflow run. It returns false if there is nothing specific to
+// workflows to do, so that the general rules for rollouts apply.
 func (w World) nextOperation(r state.Reader, s status) (step, bool) {
 	ro := *s.RolloutRow
 	due := s.where(isBetweenOperations)
@@ -128,7 +128,7 @@ func afterTrigger(r state.Reader, ro model.RolloutRow) step {
 	return step{rollout: &ro}
 }
 
-// runWaitReason returns why no host of an orchestration has begun yet, or "".
+// runWaitReason returns why no host of a workflow has begun yet, or "".
 func runWaitReason(ro *model.RolloutRow) string {
 	switch run := ro.Workflow; {
 	case run == nil:
@@ -152,7 +152,7 @@ func operationWaitReason(r state.Reader, ro *model.RolloutRow, row *model.Rollou
 	return ""
 }
 
-// beginTurn starts the operations of an orchestration on a host, or on a retry continues at the operation that failed.
+// beginTurn starts the operations of a workflow on a host, or on a retry continues at the operation that failed.
 // It stores row. A host without an agent is skipped, and a host that has moved to another environment is canceled.
 func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	turn := row.Turn
@@ -199,7 +199,7 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 	return w.operate(tx, ro, row)
 }
 
-// operate starts a host's next operation in an orchestration run, either as a change or as an execution, and stores
+// operate starts a host's next operation in a workflow run, either as a change or as an execution, and stores
 // row. Operations that have nothing to do on the host are recorded as skipped. If none is left, the host's turn ends:
 // as skipped if all operations were, and otherwise as succeeded. An operation that cannot start fails the host.
 func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
@@ -391,7 +391,7 @@ func actionOfOperation(r state.Reader, op model.OperationRow) model.HostAction {
 	return model.HostAction{Action: "handler", Application: lookup.ApplicationName(r, op.AppID), Handler: *op.Handler}
 }
 
-// runOperation runs one operation of an orchestration on a host, and returns the equivalent action. For a command it
+// runOperation runs one operation of a workflow on a host, and returns the equivalent action. For a command it
 // only runs the checks, and the caller starts the command.
 func (w World) runOperation(
 	tx *state.Tx, ro *model.RolloutRow, op model.RunOperation, hostID string,
@@ -419,14 +419,14 @@ func (w World) runOperation(
 	return a, err
 }
 
-// tryOperations simulates all operations of an orchestration on one host, and returns what each would do. tx must be a
+// tryOperations simulates all operations of a workflow on one host, and returns what each would do. tx must be a
 // dry run. It stops at the first operation that fails, which is the last in the result, and returns its error. The
 // error has the type skip if the host has no agent or every operation would be skipped.
 func (w World) tryOperations(
 	tx *state.Tx, ro *model.RolloutRow, hostID string,
 ) (tried []model.OperationProgress, err error) {
 	if !tx.IsDryRun() {
-		return nil, errors.New("the operations of an orchestration cannot be carried out at once")
+		return nil, errors.New("the operations of a workflow cannot be carried out at once")
 	}
 
 	if _, err := enrolledHost(tx, ro.OrgID, hostID); err != nil {

@@ -51,7 +51,7 @@ func (w World) next(r state.Reader, s status) step {
 }
 
 // nextWork decides the next step of a rollout, apart from starting health checks. It only reads. Hosts whose platform
-// driver or execution has finished come first, even if the rollout is paused. After that, it continues orchestrations,
+// driver or execution has finished come first, even if the rollout is paused. After that, it continues workflows,
 // cleans up after a restore or a cancellation, marks a finished rollout as inactive, or starts more hosts.
 func (w World) nextWork(r state.Reader, s status) step {
 	ro := *s.RolloutRow
@@ -231,7 +231,7 @@ func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
 	return w.startHosts(r, s, &ro, rows)
 }
 
-// hasBusySibling reports whether another run of the same orchestration has hosts working on a wave, in an environment
+// hasBusySibling reports whether another run of the same workflow has hosts working on a wave, in an environment
 // of the next wave's hosts. Such runs take turns, so that their batch sizes do not add up. Other environments don't
 // count, or a run that never ends in Dev would block the runs in Prod.
 func (s status) hasBusySibling(r state.Reader, wave []*model.RolloutHostRow) bool {
@@ -469,7 +469,7 @@ func (s status) nextToRecover(r state.Reader) []*model.RolloutHostRow {
 }
 
 // candidates returns up to limit pending hosts that can join a wave of the rollout now, in order of name or of position
-// in an orchestration. Together with the hosts already in wave, they stay within the batch size of their environment or
+// in a workflow. Together with the hosts already in wave, they stay within the batch size of their environment or
 // rollout, and the gates (maintenance windows and limits on concurrent hosts) admit them. If onlyRetries is set, only
 // hosts that are to be retried qualify. If the canary, the host that goes first, has yet to run, it is the only
 // candidate.
@@ -487,7 +487,7 @@ func (s status) candidates(
 			continue
 		}
 
-		// Otherwise, in an orchestration no host may overtake another, so stop at the first one that cannot start.
+		// Otherwise, in a workflow no host may overtake another, so stop at the first one that cannot start.
 		if row.Turn != nil {
 			full := len(rows) == limit || len(rows) == s.Waves.Size(len(s.rows))
 			if full || s.waitReason(r, row) != "" || gates.waitReason(row) != "" {

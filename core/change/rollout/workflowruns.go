@@ -10,8 +10,8 @@ import (
 // MaxListedRuns is how many runs of a workflow the API lists.
 const MaxListedRuns = 100
 
-// WorkflowRuns returns up to limit runs of a workflow, newest first. It omits their stages and the steps of their hosts,
-// and lists the hosts only if withHosts is true.
+// WorkflowRuns returns up to limit runs of a workflow, newest first. It omits their stages and the steps of their
+// hosts, and lists the hosts only if withHosts is true.
 func (v Viewer) WorkflowRuns(id string, limit int, withHosts bool) (docs []model.WorkflowRun) {
 	stagedRuns := newestRunsFirst(state.List[model.StagedRunRow](v.State, model.RunsOf(id)))
 	for _, run := range stagedRuns[:min(len(stagedRuns), limit)] {
@@ -37,7 +37,7 @@ func (v Viewer) WorkflowRuns(id string, limit int, withHosts bool) (docs []model
 	return docs
 }
 
-// WorkflowRun returns the pipeline run or the rollout with an ID as a run of a workflow, with the steps of each host.
+// WorkflowRun returns the staged run or the rollout with an ID as a run of a workflow, with the steps of each host.
 // It can fail with a NotFound error.
 func (v Viewer) WorkflowRun(id string) (model.WorkflowRun, error) {
 	if run, ok := v.StagedRun(id); ok {
@@ -128,13 +128,13 @@ func rolloutVerbs(verbs []string) []string {
 	return verbs
 }
 
-// StagedRun returns the run of a pipeline with an ID, or false if there is none that the caller may see.
+// StagedRun returns the staged run with an ID, or false if there is none that the caller may see.
 func (v Viewer) StagedRun(id string) (*model.StagedRunRow, bool) {
 	run, ok := state.Get[model.StagedRunRow](v.State, model.RolloutKey(v.OrgID, id))
 	return run, ok && v.mayRead("", "")
 }
 
-// currentRollout returns the ID of the rollout of the last orchestration that a pipeline run has reached, or else of
+// currentRollout returns the ID of the rollout of the last workflow that a staged run has reached, or else of
 // its first one.
 func currentRollout(run *model.StagedRunRow) (id string) {
 	for i, step := range run.Steps {
@@ -146,7 +146,7 @@ func currentRollout(run *model.StagedRunRow) (id string) {
 	return id
 }
 
-// StagedRollout describes a run of a pipeline as one rollout with the hosts of all its steps, so that users can
+// StagedRollout describes a staged run as one rollout with the hosts of all its steps, so that users can
 // control every run in the same way.
 func (v Viewer) StagedRollout(run *model.StagedRunRow) model.Rollout {
 	isForbidden := func(verb string) bool { return !v.MayControlStages(run, verb) }
@@ -182,7 +182,7 @@ func (v Viewer) StagedRollout(run *model.StagedRunRow) model.Rollout {
 	return doc
 }
 
-// StagedHosts is like Hosts for a run of a pipeline. A host is listed once for each of its stages.
+// StagedHosts is like Hosts for a staged run. A host is listed once for each of its stages.
 func (v Viewer) StagedHosts(run *model.StagedRunRow, want model.RolloutState) (hosts []model.RolloutHost) {
 	for _, ro := range v.stageRollouts(run) {
 		hosts = append(hosts, v.Hosts(ro, want)...)
@@ -191,7 +191,7 @@ func (v Viewer) StagedHosts(run *model.StagedRunRow, want model.RolloutState) (h
 	return hosts
 }
 
-// stageRollouts returns the rollouts of a pipeline's run. It omits webhooks, and stages whose hosts are hidden.
+// stageRollouts returns the rollouts of a staged run. It omits webhooks, and stages whose hosts are hidden.
 func (v Viewer) stageRollouts(run *model.StagedRunRow) (rollouts []*model.RolloutRow) {
 	for _, step := range run.Steps {
 		if ro, err := v.Get(step.Rollout); err == nil {
@@ -202,7 +202,7 @@ func (v Viewer) stageRollouts(run *model.StagedRunRow) (rollouts []*model.Rollou
 	return rollouts
 }
 
-// StagedProgress is like Progress for a run of a pipeline. Its failures and waiting hosts belong to the current
+// StagedProgress is like Progress for a staged run. Its failures and waiting hosts belong to the current
 // stage.
 func (v Viewer) StagedProgress(run *model.StagedRunRow) model.RolloutProgress {
 	var out model.RolloutProgress

@@ -17,8 +17,8 @@ import (
 
 var errHeld = errors.New("a gate holds the run")
 
-// runBlindfolded calls runGated so that the schedule's owner learns nothing about secrets from a run that has to wait. See
-// access.Blindfold.
+// runBlindfolded calls runGated so that the schedule's owner learns nothing about secrets from a run that has to wait.
+// See access.Blindfold.
 func runBlindfolded(tx *state.Tx, w *model.WorkflowRow, world rollout.World) (held string, err error) {
 	defer resolve.RemoveBlindfold(tx)
 
@@ -46,8 +46,8 @@ func runBlindfolded(tx *state.Tx, w *model.WorkflowRow, world rollout.World) (he
 // runGated performs a scheduled run of w, subject to the organization's gates: the rules that make a change wait, for
 // example for approval. If no gate applies, the run takes effect and held is "".
 //
-// Otherwise the run is rolled back and stored as a request to run the job later, and held is the message to record in
-// the job. If an identical request from an earlier run is still open, no second one is stored.
+// Otherwise the run is rolled back and stored as a request to run the workflow later, and held is the message to record
+// in the workflow. If an identical request from an earlier run is still open, no second one is stored.
 func runGated(tx *state.Tx, w *model.WorkflowRow, world rollout.World) (held string, err error) {
 	req := access.Request{
 		Request: gate.Request{OrgID: w.OrgID, Actor: w.Schedule.OwnedBy},
@@ -70,7 +70,7 @@ func runGated(tx *state.Tx, w *model.WorkflowRow, world rollout.World) (held str
 		Query:  "scheduled=true",
 	}
 
-	// Gates judge a change by its effects, so run a copy of the job first. Returning errHeld rolls the effects back.
+	// Gates judge a change by its effects, so run a copy of the workflow first. Returning errHeld rolls the effects back.
 	var verdict access.Verdict
 	err = tx.Atomic(func() (err error) {
 		if _, _, err = start(tx, &trial, w.Schedule.OwnedBy, model.Waves{}, world); err != nil {

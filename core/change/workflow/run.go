@@ -94,8 +94,8 @@ func checkEnded(r state.Reader, w *model.WorkflowRow) error {
 		current, w.Schedule.LastRunID())
 }
 
-// runSteps starts a scheduled run of steps. It returns no rollout if the selector matches no host, which is normal for a
-// selector such as state:drifted.
+// runSteps starts a scheduled run of steps. It returns no rollout if the selector matches no host, which is normal for
+// a selector such as state:drifted.
 func runSteps(tx *state.Tx, req rollout.RunRequest, world rollout.World) (*model.RolloutRow, model.Plan, error) {
 	hosts, err := world.HostsOf(tx.Untracked(), req.Workflow, req.Author)
 	if err != nil || (len(hosts) == 0 && req.Workflow.Selector != "") {

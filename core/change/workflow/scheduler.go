@@ -13,8 +13,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Due returns the IDs of the jobs that are due, and the time of the earliest run that is not due yet, or the zero time
-// if there is none.
+// Due returns the IDs of the workflows that are due, and the time of the earliest run that is not due yet, or the zero
+// time if there is none.
 func Due(r state.Reader, now time.Time) (due []string, next time.Time) {
 	for _, w := range state.List[model.WorkflowRow](r, model.ScheduledWorkflows) {
 		switch {
@@ -30,8 +30,8 @@ func Due(r state.Reader, now time.Time) (due []string, next time.Time) {
 	return due, next
 }
 
-// Postponed returns the ids of the recurring workflows whose next run is later than their schedule says, because it was computed
-// before the cluster's time was set back.
+// Postponed returns the ids of the recurring workflows whose next run is later than their schedule says, because it was
+// computed before the cluster's time was set back.
 func Postponed(r state.Reader, now time.Time) (ids []string) {
 	for _, w := range state.List[model.WorkflowRow](r, model.ScheduledWorkflows) {
 		if next := w.Schedule.NextRun(now); w.Schedule.Cron != "" && !next.IsZero() && next.Before(w.Schedule.Next) {
@@ -42,7 +42,7 @@ func Postponed(r state.Reader, now time.Time) (ids []string) {
 	return ids
 }
 
-// ScheduleEarlier corrects the next run of a job that Postponed has returned.
+// ScheduleEarlier corrects the next run of a workflow that Postponed has returned.
 func ScheduleEarlier(tx *state.Tx, id string) error {
 	w, ok := state.Edit[model.WorkflowRow](tx, id)
 	if !ok {
@@ -58,9 +58,9 @@ func ScheduleEarlier(tx *state.Tx, id string) error {
 	return state.Put(tx, w)
 }
 
-// RunDue runs a job and schedules its next run in one transaction, so that each run happens once. It does nothing if
-// the job is not due, and only records a run whose deadline has passed. Several overdue runs count as one. After an
-// error, call FailDue in another transaction.
+// RunDue runs a workflow and schedules its next run in one transaction, so that each run happens once. It does nothing
+// if the workflow is not due, and only records a run whose deadline has passed. Several overdue runs count as one.
+// After an error, call FailDue in another transaction.
 func RunDue(tx *state.Tx, id string, world rollout.World) error {
 	w, ok := state.Edit[model.WorkflowRow](tx, id)
 	if !ok || !w.Schedule.IsDue(tx.Now()) ||
@@ -87,7 +87,7 @@ func RunDue(tx *state.Tx, id string, world rollout.World) error {
 	return reschedule(tx, w, result, reason)
 }
 
-// resultOf returns the result to record for a job that has just run without an error.
+// resultOf returns the result to record for a workflow that has just run without an error.
 func resultOf(w *model.WorkflowRow) (result model.RolloutState, reason string) {
 	if !w.ActsOnOneHost() && w.Schedule.LastRunID() == "" {
 		return model.RolloutSkipped, "no host matched"
@@ -96,7 +96,7 @@ func resultOf(w *model.WorkflowRow) (result model.RolloutState, reason string) {
 	return model.RolloutRunning, ""
 }
 
-// FailDue records why a job that is due could not run, and schedules its next run.
+// FailDue records why a workflow that is due could not run, and schedules its next run.
 func FailDue(tx *state.Tx, id string, cause error) error {
 	w, ok := state.Edit[model.WorkflowRow](tx, id)
 	if !ok || !w.Schedule.IsDue(tx.Now()) {
@@ -125,7 +125,7 @@ func reschedule(tx *state.Tx, w *model.WorkflowRow, result model.RolloutState, r
 	return state.Put(tx, w)
 }
 
-// maxUnstarted is how many runs without a rollout a job remembers.
+// maxUnstarted is how many runs without a rollout a workflow remembers.
 const maxUnstarted = 10
 
 // record notes a run in w and in the logs. result is running if the run has started. A run that has failed, was missed

@@ -8,7 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// endOperation records the result of the operation that a host started last in a run of an orchestration (a sequence of
+// endOperation records the result of the operation that a host started last in a run of a workflow (a sequence of
 // operations that each host performs in turn). It updates row, which the caller stores. It returns the resulting state
 // and reason for the host as a whole. The state is RolloutRunning if the operation succeeded and more follow.
 //

@@ -273,10 +273,10 @@ func settleRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rol
 
 // EndRolloutHost records that a host has finished its work in a rollout with the specified result, and stores row.
 //
-// The host stays in the running state if more operations of an orchestration follow, or if it succeeded and the
+// The host stays in the running state if more operations of a workflow follow, or if it succeeded and the
 // rollout's health check has yet to pass. Every kind of work ends here, so no host can bypass the check.
 func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string) error {
-	// Only runs of an orchestration have a Turn, which tracks the host's progress through the operations.
+	// Only runs of a workflow have a Turn, which tracks the host's progress through the operations.
 	if row.Turn != nil {
 		result, reason = endOperation(tx, row, result, reason)
 	}

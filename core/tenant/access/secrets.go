@@ -78,7 +78,7 @@ func checkSecrets(tx *state.Tx, orgID string, grants Grants, driverKeys DriverKe
 		return nil
 	}
 
-	// A job or a turn has no Prepare step, but can move a host that has its own members.
+	// A scheduled run or a turn has no Prepare step, but can move a host that has its own members.
 	if _, err := IsolateEnvironments(tx); err != nil {
 		return err
 	}

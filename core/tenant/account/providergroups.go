@@ -13,7 +13,7 @@ import (
 // The limits of what an OpenID provider says about a user's groups.
 const (
 	// ProviderGroupsLife is how long the groups from a login count. Muster doesn't hear of changes at the provider, so
-	// this limits how long the keys and jobs of a person who has left keep working.
+	// this limits how long the keys and schedules of a person who has left keep working.
 	ProviderGroupsLife = 30 * 24 * time.Hour
 
 	maxProviderGroups     = 1000

@@ -12,9 +12,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// handOverAutomation passes their schedules, webhooks, notification channels and discovery rules to the successor. Without
-// one, they stop because of their owner. turnOff also turns them off, so that they neither keep failing nor resume if
-// the owner returns.
+// handOverAutomation passes their schedules, webhooks, notification channels and discovery rules to the successor.
+// Without one, they stop because of their owner. turnOff also turns them off, so that they neither keep failing nor
+// resume if the owner returns.
 func (d *departure) handOverAutomation(turnOff bool) error {
 	h := handover{departure: d, turnOff: turnOff && d.successor.IsNobody()}
 	return errors.Join(h.schedules(), h.webhooks(), h.channels(), h.discoveries())
@@ -53,7 +53,8 @@ func (h handover) noteLimit(kind, name, reason string) {
 	}
 }
 
-// noteScheduleLimit warns if the successor may not run a transferred schedule at all, or not on every host that it could select.
+// noteScheduleLimit warns if the successor may not run a transferred schedule at all, or not on every host that it
+// could select.
 func (h handover) noteScheduleLimit(w *model.WorkflowRow) {
 	if reason := access.ScheduleReason(h.tx, w); reason != "" || h.successor.IsNobody() {
 		h.noteLimit("workflow", w.Name, reason)

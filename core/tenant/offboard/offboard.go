@@ -24,8 +24,8 @@ type departure struct {
 	orgID     string
 	userID    string                     // "" if only keys leave
 	keys      []*model.ApplicationKeyRow // the keys whose secrets are no longer trusted
-	successor model.Actor                // takes over jobs, webhooks, channels and discovery rules, or nobody
-	keepsKeys bool                       // the keys get new secrets, so they keep their own jobs and webhooks
+	successor model.Actor                // takes over schedules, webhooks, channels and discovery rules, or nobody
+	keepsKeys bool                       // the keys get new secrets, so they keep their own schedules and webhooks
 
 	items  []model.OffboardingItem
 	counts map[string]int // items by kind, including those beyond maxItemsOfKind
@@ -59,7 +59,7 @@ func (d *departure) note(kind, name, result string) {
 type Request struct {
 	OrgID string
 	User  *model.UserRow
-	// Successor takes over the user's API keys, jobs, webhooks, channels and discovery rules. If it is nil, they are
+	// Successor takes over the user's API keys, schedules, webhooks, channels and discovery rules. If it is nil, they are
 	// revoked or turned off.
 	Successor *model.UserRow
 	// RecipientID is the user who receives the report, and with it the new secrets of transferred keys.
@@ -219,7 +219,7 @@ const (
 )
 
 // Key deletes an API key, the keys that it has created, and the credentials that any of them have issued. successor
-// takes over their jobs, webhooks, channels and discovery rules. If it is nobody, those stay as they are, and fail
+// takes over their schedules, webhooks, channels and discovery rules. If it is nobody, those stay as they are, and fail
 // until someone takes them over. Key returns what it has affected, apart from the key itself.
 func Key(tx *state.Tx, key *model.ApplicationKeyRow, successor model.Actor) ([]model.OffboardingItem, error) {
 	d := &departure{tx: tx, orgID: key.OrgID, successor: successor}

@@ -85,7 +85,7 @@ func (s *session) confirm(word, text string) error {
 		return nil
 	}
 
-	// Reading from a pipe could block a job forever, or consume the rest of a script.
+	// Reading from a pipe could block a CI job forever, or consume the rest of a script.
 	in := s.cmd.InOrStdin()
 	if _, isFile := in.(*os.File); isFile && !output.IsTerminal(in) {
 		_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), text)

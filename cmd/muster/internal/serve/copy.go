@@ -11,9 +11,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// A cluster that was restored as a copy has the original's jobs, webhooks and credentials, and may have its settings
-// too. This file keeps it from using them. Background work is paused unless it is known to stay within the cluster, and
-// the few clients that requests use are wrapped.
+// A cluster that was restored as a copy has the original's schedules, webhooks and credentials, and may have its
+// settings too. This file keeps it from using them. Background work is paused unless it is known to stay within the
+// cluster, and the few clients that requests use are wrapped.
 
 // errCopy returns the error for a request that would act outside a copy.
 func errCopy() error {
@@ -98,7 +98,7 @@ func describeCopy(status *spec.ClusterStatus, original string) {
 	status.Backups = nil
 	status.Unheard = 0
 	status.CA.Agents = 0
-	status.Warnings = append(status.Warnings, "this cluster is a copy of the cluster "+original+": agents, jobs, "+
+	status.Warnings = append(status.Warnings, "this cluster is a copy of the cluster "+original+": agents, schedules, "+
 		"webhooks, notifications, mail, platforms, backups and the audit export are paused; "+
 		"to make it act as the original, restore the original's backup without --as-copy")
 }

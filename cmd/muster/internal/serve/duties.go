@@ -85,7 +85,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "broker", Run: d.onNode(d.followBroker)},
 		{Name: "provision", Run: d.onNode(d.provision)},
 		{Name: "consoles", Run: d.onNode(d.recordConsoles)},
-		{Name: "jobs", Run: d.onNode(d.runSchedules)},
+		{Name: "schedules", Run: d.onNode(d.runSchedules)},
 		{
 			Name: "old requests",
 			Run:  d.repeat(orchestrate.DeleteOldRequests, "deleted requests that were kept under idempotency keys"),
@@ -96,7 +96,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "lists of hosts", Run: d.onNode(listHosts)},
 		{Name: "rollouts", Run: d.runRollouts},
 		{Name: "retries", Run: d.runRetries},
-		{Name: "pipelines", Run: d.runStages},
+		{Name: "stages", Run: d.runStages},
 		{Name: "stored requests", Run: d.runStoredRequests},
 		{Name: "old rollouts", Run: delayed(d.cleanRollouts)},
 		{
@@ -356,11 +356,11 @@ func (d *duties) provision(ctx context.Context, lead *cluster.Lead, n *cluster.N
 	}).Run(ctx)
 }
 
-// runSchedules runs jobs when they are due.
+// runSchedules runs workflows when they are due.
 func (d *duties) runSchedules(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
 	return schedule.Run(ctx, schedule.Config{
 		Store: leaderStore{lead, n},
-		Log:   d.log.With("part", "jobs", "term", lead.Term),
+		Log:   d.log.With("part", "schedules", "term", lead.Term),
 		World: api.ScheduleWorld(d.actionWorld(), &d.fleet),
 	})
 }

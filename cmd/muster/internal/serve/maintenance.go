@@ -96,7 +96,7 @@ func (d *duties) webhooks(ctx context.Context, lead *cluster.Lead) error {
 	}).Run(ctx)
 }
 
-// runStages is the duty that advances pipelines from step to step, and calls their webhooks.
+// runStages is the duty that advances staged runs from step to step, and calls their webhooks.
 func (d *duties) runStages(ctx context.Context, lead *cluster.Lead) error {
 	allow, err := d.cfg.webhookNetworks()
 	if err != nil {
@@ -113,7 +113,7 @@ func (d *duties) runStages(ctx context.Context, lead *cluster.Lead) error {
 		Store: lead,
 		World: d.actionWorld(),
 		Call:  call,
-		Log:   d.log.With("part", "pipelines"),
+		Log:   d.log.With("part", "stages"),
 	}.Run(ctx)
 }
 
