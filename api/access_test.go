@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -184,7 +185,7 @@ func TestImpactHidesHosts(t *testing.T) {
 
 	var others []string
 	impact := func(c *client.Client) model.SettingHandlerContext {
-		var i model.SettingImpact
+		var i spec.SettingImpact
 		s.call(c, client.Op{Name: "settings.impact.show", Level: "organization", Params: org}, &i)
 		if len(i.SettingHandlerContexts) != 1 {
 			t.Fatalf("impact %+v", i)

@@ -8,8 +8,9 @@ import (
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/change/workflow"
+	"github.com/muster-hq/muster/core/comodit"
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -300,10 +301,10 @@ func TestJobsRunOrchestrationsAndPipelinesButPassNoOpenRun(t *testing.T) {
 	})
 
 	w.Advance(2 * time.Minute)
-	job, err := jobs.ByName(w.db.Local(), w.Org, "o")
+	job, err := comodit.Jobs.Find(w.db.Local(), w.Org, "o")
 	w.Must(err)
 	w.Do(func(tx *state.Tx) error {
-		return jobs.RunDue(tx, job.ID, api.ScheduleWorld(rollout.World{}, &fleet.Index{}))
+		return workflow.RunDue(tx, job.ID, api.ScheduleWorld(rollout.World{}, &fleet.Index{}))
 	})
 	w.play([]exchange{{"PUT", all + "o/_run", "", 409, "its last run is still running"}})
 	w.Settle()

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/delivery"
-	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/workflow"
 	"github.com/muster-hq/muster/core/host/enrollment"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -281,8 +281,8 @@ func TestDeleteOrganizationInBackground(t *testing.T) {
 	for _, table := range []string{
 		"organization", "environment", "host", "application", "context", "setting", "group",
 		"applicationkey", "platform", "distribution",
-		"platformcontext", "distributioncontext", "hostgroup", "orchestration", "pipeline", "webhook", "notification",
-		"rpmmodule", "git", "job", "quota", "changecounter", "orgkey",
+		"platformcontext", "distributioncontext", "hostgroup", "workflow", "webhook", "notification",
+		"rpmmodule", "git", "quota", "changecounter", "orgkey",
 	} {
 		if had[table] == 0 {
 			t.Errorf("the organization has nothing in %s, of %v", table, had)
@@ -310,7 +310,7 @@ func TestDeleteOrganizationInBackground(t *testing.T) {
 		t.Errorf("a key of what goes: %d %s", a.status, a.body)
 	}
 
-	due, next := jobs.Due(s.db.Local(), s.db.Local().Now())
+	due, next := workflow.Due(s.db.Local(), s.db.Local().Now())
 	if len(due) > 0 || !next.IsZero() {
 		t.Errorf("jobs %v are due of what goes", due)
 	}

@@ -7,8 +7,8 @@ import (
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/change/workflow"
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -105,11 +105,11 @@ func TestLastEditorCannotApproveTheJobOfAnother(t *testing.T) {
 			g.ask("bob", "POST", pipelines, shipping, 201, "")
 			g.ask("bob", "POST", inAcme+"/jobs/",
 				`{"name": "j", "enabled": true, "cron": "* * * * *", "action": "RUN_PIPELINE", "input": "organizations/acme/pipelines/ship"}`, 201, "")
-			job := state.List[model.JobRow](g.db.Local(), model.ObjectsOf(g.Org))[0]
+			job := state.List[model.WorkflowRow](g.db.Local(), model.ScheduledWorkflows)[0]
 			due := func() string {
 				g.Advance(2 * time.Minute)
 				g.Do(func(tx *state.Tx) error {
-					return jobs.RunDue(tx, job.ID, api.ScheduleWorld(rollout.World{}, &fleet.Index{}))
+					return workflow.RunDue(tx, job.ID, api.ScheduleWorld(rollout.World{}, &fleet.Index{}))
 				})
 				all, err := g.admin.ListStoredRequests(t.Context(), "acme")
 				if err != nil || len(all) == 0 {
@@ -237,7 +237,7 @@ func TestRunsGoOnOnlyThroughTheGates(t *testing.T) {
 				default:
 					g.Failing = []string{"h01"}
 					path = g.startProcedure(path) + "/_restart"
-					body = string(model.ToJSON(model.RestartRequest{SkipError: verb == "skip"}))
+					body = string(model.ToJSON(spec.RestartRequest{SkipError: verb == "skip"}))
 					settle()
 					g.Failing = nil
 				}
@@ -252,4 +252,13 @@ func TestRunsGoOnOnlyThroughTheGates(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestPausingAWorkflowKeepsTheLastEditorOfItsSteps(t *testing.T) {
+	g := newGatedSite(t, 2, `{"approvalAbove": 0}`)
+	g.ask("ann", "POST", workflows, nightly, 201, "")
+	g.ask("bob", "PUT", workflows+"nightly", `{"paused": true}`, 200, `"owner":"ann"`)
+	stored := g.store("admin", "PUT", workflows+"nightly/_run", "", "must approve")
+	g.ask("ann", "PUT", stored+"/_approve", "", 403, "the last to edit")
+	g.ask("bob", "PUT", stored+"/_approve", "", 200, `"state":"done"`)
 }

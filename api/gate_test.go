@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/core/change/jobs"
+	"github.com/muster-hq/muster/core/change/workflow"
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -375,11 +375,11 @@ func TestSessionOnFakeMachineNeedsApprovalAtZero(t *testing.T) {
 func TestScheduledJobWaitsForApproval(t *testing.T) {
 	g := newGatedSite(t, 2, `{"approvalAbove": 1}`)
 	g.write("POST", workflows, `{"name": "j", "schedule": "* * * * *", "steps": ["reapply"], "hosts": "name:h*"}`)
-	job := state.List[model.JobRow](g.db.Local(), model.ObjectsOf(g.Org))[0]
+	job := state.List[model.WorkflowRow](g.db.Local(), model.ObjectsOf(g.Org))[0]
 	for _, want := range []string{"it waits as request", "of an earlier run still waits"} {
 		g.Advance(time.Minute)
 		g.Do(func(tx *state.Tx) error {
-			return jobs.RunDue(tx, job.ID, api.ScheduleWorld(g.Runner().World, &fleet.Index{}))
+			return workflow.RunDue(tx, job.ID, api.ScheduleWorld(g.Runner().World, &fleet.Index{}))
 		})
 		g.ask("bob", "GET", workflows+"j", "", 200, want)
 	}

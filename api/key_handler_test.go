@@ -9,8 +9,8 @@ import (
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/change/workflow"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/enrollment"
 	"github.com/muster-hq/muster/core/host/fleet"
@@ -62,14 +62,14 @@ func (g gatedSite) tryEnroll(tokenID string) error {
 // tryJob returns the error that minutelyJob would get when it is next due.
 func (g gatedSite) tryJob() error {
 	g.t.Helper()
-	job, err := lookup.ByName[model.JobRow](g.db.Local(), g.Org, "minutely")
+	job, err := lookup.ByName[model.WorkflowRow](g.db.Local(), g.Org, "minutely")
 	g.Must(err)
-	if job.Next.IsZero() {
+	if job.Schedule.Next.IsZero() {
 		return errors.New("the job is not scheduled")
 	}
 
 	tx := state.DryRun(g.db.Local().WithTime(g.db.Now().Add(time.Minute)), "")
-	return jobs.RunDue(tx, job.ID, api.ScheduleWorld(rollout.World{}, &fleet.Index{}))
+	return workflow.RunDue(tx, job.ID, api.ScheduleWorld(rollout.World{}, &fleet.Index{}))
 }
 
 // expectError fails unless err contains want. An empty want stands for no error.

@@ -3,17 +3,16 @@ package api_test
 import (
 	"context"
 	"encoding/json"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/muster-hq/muster/api"
-	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/change/workflow"
+	"github.com/muster-hq/muster/core/comodit"
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/core/host/machines"
-	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -31,12 +30,12 @@ const (
 // due as the leader would.
 func (w *waveSite) runSchedules(delay time.Duration) {
 	w.t.Helper()
-	w.Advance(lookup.All[model.JobRow](w.db.Local(), w.Org)[0].Next.Add(delay).Sub(w.db.Now()))
-	due, _ := jobs.Due(w.db.Local(), w.db.Now())
+	w.Advance(comodit.Jobs.List(w.db.Local(), w.Org)[0].Schedule.Next.Add(delay).Sub(w.db.Now()))
+	due, _ := workflow.Due(w.db.Local(), w.db.Now())
 	for _, id := range due {
 		world := api.ScheduleWorld(rollout.World{}, &fleet.Index{})
-		if err := w.db.Update(w.t.Context(), func(tx *state.Tx) error { return jobs.RunDue(tx, id, world) }); err != nil {
-			w.update(func(tx *state.Tx) error { return jobs.FailDue(tx, id, err) })
+		if err := w.db.Update(w.t.Context(), func(tx *state.Tx) error { return workflow.RunDue(tx, id, world) }); err != nil {
+			w.update(func(tx *state.Tx) error { return workflow.FailDue(tx, id, err) })
 		}
 	}
 }
@@ -129,6 +128,11 @@ func TestEditsKeepWhatComodITHasCreated(t *testing.T) {
 		t.Errorf("saving the workflows has changed\n%s\nto\n%s", before, after)
 	}
 
+	// Their suffixes are random.
+	if all[3].Action != nil {
+		all[3], all[4] = all[4], all[3]
+	}
+
 	stages := workflows + all[3].Name
 	job := workflows + all[4].Name
 	s.play([]exchange{
@@ -141,7 +145,7 @@ func TestEditsKeepWhatComodITHasCreated(t *testing.T) {
 		{"GET", pipelines + "x/stages/s/steps/a", "", 200, `"description":"tells"`},
 		{"GET", pipelines + "x/stages/empty", "", 200, ""},
 		{"PUT", job, `{"name": "stop", "schedule": "daily 23:00"}`, 200,
-			`"comoditJob":{"action":"STOP_HOST","input":"environments/Dev/hosts/web1"}`},
+			`"action":{"do":"stop","host":"Dev/web1"}`},
 		{"GET", acmeJobs + "stop", "", 200, `"custom":1`},
 		{"GET", acmeJobs + "stop", "", 200, `"operation":{"operation":"MAIL"}`},
 		{"PUT", workflows + "stop", `{"steps": ["reboot"]}`, 400, "another kind"},
@@ -234,19 +238,56 @@ func TestScheduleDoesNotPassAFailure(t *testing.T) {
 	w.play([]exchange{{"GET", inAcme + "/notification/", "", 200, "workflow nightly failed: its last run is still stopped"}})
 }
 
-func TestJobThatStartsToRunItsNamesakeBecomesItsSchedule(t *testing.T) {
+func TestJobOfAWorkflowIsOnlyItsSchedule(t *testing.T) {
 	t.Parallel()
-	s := newSite(t).seed().seedTypes()
-	s.play([]exchange{{"POST", acmeJobs, `{"name": "roll", "action": "STOP_HOST", "cron": "0 22 * * *",
-		"input": "organizations/acme/environments/Dev/hosts/web1"}`, 201, ""}})
-	all, err := s.admin.ListWorkflows(t.Context(), "acme")
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := newWaveSite(t, 1)
+	const job = `{"name": "nightly", "action": "RUN_ORCHESTRATION", "input": "organizations/acme/orchestrations/nightly"}`
+	w.play([]exchange{
+		{"POST", workflows, nightly, 201, ""},
+		{"POST", acmeJobs, job, 409, "nightly"},
+		{"PUT", acmeJobs + "nightly", `{"cron": "0 4 * * *", "description": "d"}`, 200, `"description":"d"`},
+		{"PUT", orchestrations + "nightly", `{"description": "steps"}`, 200, ""},
+		{"GET", workflows + "nightly", "", 200, `"schedule":"0 4 * * *"`},
+		{"PUT", acmeJobs + "nightly", `{"name": "other"}`, 400, "create another job"},
+		{"PUT", waveEnv + "/hosts/h00/workflows/nightly/_run?scheduled=true", "", 400, "no other hosts"},
+		{"PUT", orchestrations + "nightly/_clone?name=copy", "", 200, ""},
+		{"GET", acmeJobs + "copy", "", 404, ""},
+		{"DELETE", acmeJobs + "nightly", "", 204, ""},
+		{"PUT", workflows + "nightly/_run?scheduled=true", "", 400, "with a schedule"},
 
-	job := all[slices.IndexFunc(all, func(w model.Workflow) bool { return strings.HasPrefix(w.Name, "roll-") })]
-	patch := `{"comoditJob": {"action": "` + string(model.JobRunOrchestration) + `", "input": "orchestrations/roll"}}`
-	s.play([]exchange{{"PUT", workflows + job.Name, patch, 200, `"name":"roll"`}})
+		// A new job is a workflow of its own, even if it runs its namesake.
+		{"POST", acmeJobs, job, 201, `"name":"nightly"`},
+		{"GET", workflows, "", 200, `"action":{"workflow":"nightly"}`},
+		{"DELETE", orchestrations + "nightly", "", 409, "nightly-"},
+	})
+}
+
+func TestNamesakesKeepTheirNamesForComodIT(t *testing.T) {
+	t.Parallel()
+	w := newWaveSite(t, 3)
+	w.play([]exchange{
+		{"POST", pipelines, `{"name": "reload"}`, 201, ""},
+		{"POST", orchestrations, reloading, 201, `"name":"reload"`},
+		{"POST", orchestrations, reloading, 409, ""},
+		{"POST", pipelines, shipping, 201, `"orchestration":"reload"`},
+		{"GET", workflows + "ship", "", 200, `"workflow":"reload-`},
+		{"PUT", orchestrations + "reload/_run", "", 200, `"orchestration":"reload"`},
+		{"DELETE", pipelines + "reload", "", 204, ""},
+		{"POST", workflows, `{"name": "reload", "steps": ["reboot"]}`, 409, "rename one of them"},
+	})
+}
+
+func TestActionFollowsItsHost(t *testing.T) {
+	t.Parallel()
+	w := newWaveSite(t, 2)
+	w.play([]exchange{
+		{"POST", workflows, `{"name": "a", "action": {"do": "STOP_HOST", "host": "Dev/h00"}}`, 400, "does not know"},
+		{"POST", workflows, `{"name": "a", "action": {"do": "reapply", "host": "Dev/h00"}}`, 201, `"owner":"admin"`},
+		{"PUT", waveEnv + "/hosts/h01", `{"name": "other"}`, 200, ""},
+		{"PUT", waveEnv + "/hosts/h00", `{"name": "first"}`, 200, ""},
+		{"GET", acmeJobs + "a", "", 200, `"input":"organizations/acme/environments/Dev/hosts/first"`},
+		{"PUT", workflows + "a/_run", "", 200, `"state":"running"`},
+	})
 }
 
 func TestRunWithNothingToDoIsNotAFailure(t *testing.T) {
@@ -328,6 +369,13 @@ func TestScheduleKeepsItsOwnerWhenOthersEditIt(t *testing.T) {
 	ask("olga", "PUT", "backup/_run", "", 403, "may not run commands")
 	ask("nina", "PUT", "backup", `{"paused": true}`, 403, "may operate hosts that you may not")
 	ask("nina", "DELETE", "backup", "", 403, "operate")
+	ask("nina", "PUT", "backup", `{"schedule": ""}`, 403, "may operate hosts that you may not")
+	ask("olga", "PUT", "backup", `{"paused": true, "hosts": "name:h00"}`, 403, "shell permission")
+	if a := w.act("olga", "PUT", acmeJobs+"backup", `{"enabled": "false"}`); a.status != 200 {
+		t.Errorf("olga disables the job: %d %s", a.status, a.body)
+	}
+
+	w.write("PUT", acmeJobs+"backup", `{"enabled": true}`)
 	ask("olga", "PUT", "backup", `{"paused": true}`, 200, `"owner":"uma"`)
 	ask("olga", "PUT", "backup", `{"paused": false}`, 403, "who has permissions that")
 	w.play([]exchange{

@@ -1,13 +1,15 @@
-package jobs_test
+package comodit_test
 
 import (
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/jobs"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/change/workflow"
+	"github.com/muster-hq/muster/core/comodit"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -23,40 +25,44 @@ type site struct{ *coretest.Site }
 
 func newSite(t *testing.T, hosts int) site { return site{coretest.NewSite(t, hosts)} }
 
-func (s site) world() jobs.World { return jobs.World{Actions: rollout.World{Grants: coretest.Grants}} }
+func (s site) world() rollout.World { return rollout.World{Grants: coretest.Grants} }
 
 // create returns the write of a new job, given by the fields of its JSON document.
 func (s site) create(fields string) coretest.Write {
 	return func(tx *state.Tx) error {
-		doc, err := model.Decode[model.Job]([]byte(`{"name": "j", ` + fields + `}`))
+		doc, err := model.Decode[spec.Job]([]byte(`{"name": "j", ` + fields + `}`))
 		if err != nil {
 			return err
 		}
 
-		j, err := jobs.Create(tx, s.Org, doc, model.Actor{Name: "ann"})
-		if err != nil {
-			return err
-		}
-
-		return jobs.Check(tx, j, s.world())
+		return coretest.Err(comodit.PutJob(tx, workflow.New(s.Org, model.WithAction),
+			doc, workflow.Caller{Actor: model.Actor{Name: "ann"}}))
 	}
 }
 
-func (s site) update(patch string) coretest.Write {
+func (s site) update(patch string) coretest.Write { return s.updateAs("ann", patch) }
+
+func (s site) updateAs(actor, patch string) coretest.Write {
 	return func(tx *state.Tx) error {
-		return coretest.Err(jobs.Update(tx, s.Org, "j", []byte(patch), model.Actor{Name: "ann"}))
+		doc, err := model.Merge(comodit.Job(tx, s.job()), []byte(patch))
+		if err != nil {
+			return err
+		}
+
+		by := workflow.Caller{Actor: model.Actor{Name: actor}, World: s.world()}
+		return coretest.Err(comodit.PutJob(tx, s.job(), doc, by))
 	}
 }
 
-func (s site) job() *model.JobRow {
+func (s site) job() *model.WorkflowRow {
 	s.T.Helper()
-	j, err := jobs.ByName(s.DB.Local(), s.Org, "j")
+	j, err := comodit.Jobs.Find(s.DB.Local(), s.Org, "j")
 	s.Must(err)
 	return j
 }
 
 func (s site) run(tx *state.Tx) error {
-	_, _, err := jobs.Run(tx, s.job().ID, model.Actor{Name: "ann"}, model.Waves{}, s.world())
+	_, _, err := workflow.Run(tx, new(*s.job()), model.Actor{Name: "ann"}, model.Waves{}, s.world())
 	return err
 }
 
@@ -64,17 +70,17 @@ func (s site) run(tx *state.Tx) error {
 func (s site) runDue() {
 	s.T.Helper()
 	s.Advance(time.Minute)
-	due, _ := jobs.Due(s.DB.Local(), s.DB.Now())
+	due, _ := workflow.Due(s.DB.Local(), s.DB.Now())
 	for _, id := range due {
-		if err := s.Try(func(tx *state.Tx) error { return jobs.RunDue(tx, id, s.world()) }); err != nil {
-			s.Do(func(tx *state.Tx) error { return jobs.FailDue(tx, id, err) })
+		if err := s.Try(func(tx *state.Tx) error { return workflow.RunDue(tx, id, s.world()) }); err != nil {
+			s.Do(func(tx *state.Tx) error { return workflow.FailDue(tx, id, err) })
 		}
 	}
 }
 
 func (s site) expectJob(parts ...string) {
 	s.T.Helper()
-	s.ExpectJSON(jobs.Doc(s.DB.Local(), s.job()), parts...)
+	s.ExpectJSON(comodit.Job(s.DB.Local(), s.job()), parts...)
 }
 
 func TestJobsRefuse(t *testing.T) {
@@ -126,7 +132,7 @@ func TestComoditJobHasTheResultOfItsRollout(t *testing.T) {
 	s.Failing = s.Names
 	s.Do(s.create(`"action": "REBUILD_HOST", "input": "` + inHosts + `h00"`))
 	s.Do(s.run)
-	s.Expect(s.job().Rollout, "failed", model.RolloutCounts{Failed: 1})
+	s.Expect(s.job().Schedule.Rollout, "failed", model.RolloutCounts{Failed: 1})
 	s.expectJob(`"lastResult":"failed"`)
 }
 
@@ -149,31 +155,16 @@ func TestScheduledJobFailsIfItsChangesExceedTheQuota(t *testing.T) {
 func TestUpdateByAnotherActorDoesNotReachMoreHosts(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 2)
-	w := s.world()
-	w.Compare = func(state.Reader, string, model.Actor, model.Actor) jobs.Comparison {
-		return jobs.Comparison{MayTakeOver: true, Covers: true}
-	}
-	byAdmin := func(patch string) coretest.Write {
-		return func(tx *state.Tx) error {
-			j, err := jobs.Update(tx, s.Org, "j", []byte(patch), model.Actor{Name: "admin"})
-			if err != nil {
-				return err
-			}
-
-			return jobs.Check(tx, j, w)
-		}
-	}
-
 	s.Do(s.create(`"cron": "* * * * *", ` + rebuildHost))
 	for _, patch := range []string{`{"description": "d"}`, `{"enabled": false}`, `{"enabled": true}`} {
-		s.Do(byAdmin(patch))
-		if s.job().Actor.Name != "ann" {
-			t.Errorf("after %s the actor is %s", patch, s.job().Actor.Name)
+		s.Do(s.updateAs("admin", patch))
+		if s.job().Schedule.OwnedBy.Name != "ann" {
+			t.Errorf("after %s the actor is %s", patch, s.job().Schedule.OwnedBy.Name)
 		}
 	}
 
-	s.Do(byAdmin(`{"enabled": true, "input": "` + inHosts + `h01"}`))
-	if got := s.job().Actor.Name; got != "admin" {
+	s.Do(s.updateAs("admin", `{"enabled": true, "input": "`+inHosts+`h01"}`))
+	if got := s.job().Schedule.OwnedBy.Name; got != "admin" {
 		t.Errorf("after a change of the input the actor is %s", got)
 	}
 }
@@ -187,15 +178,15 @@ func TestJobRunsOnceAfterASuspension(t *testing.T) {
 	s.runDue()
 
 	// The leader has found it due just before.
-	s.Do(func(tx *state.Tx) error { return jobs.RunDue(tx, s.job().ID, s.world()) })
-	if runs := s.job().Runs; runs != 0 {
+	s.Do(func(tx *state.Tx) error { return workflow.RunDue(tx, s.job().ID, s.world()) })
+	if runs := s.job().Schedule.Runs; runs != 0 {
 		t.Fatalf("%d runs during the suspension", runs)
 	}
 
 	s.Do(coretest.Resume(s.Org))
 	s.runDue()
-	s.Do(func(tx *state.Tx) error { return jobs.RunDue(tx, s.job().ID, s.world()) })
-	if j := s.job(); j.Runs != 1 || j.Error != "" {
+	s.Do(func(tx *state.Tx) error { return workflow.RunDue(tx, s.job().ID, s.world()) })
+	if j := s.job().Schedule; j.Runs != 1 || j.Error != "" {
 		t.Errorf("%d runs: %s", j.Runs, j.Error)
 	}
 }

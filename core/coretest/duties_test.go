@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/core/change/delivery"
-	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/change/workflow"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/drift"
@@ -56,7 +56,7 @@ func dutiesOf(s *coretest.Site) []duty {
 		{"lists of hosts", 0, func() error { return lister.Step(ctx) }},
 		{"waivers", 0, func() error { return coretest.Err(drift.Step(ctx, db, state.NewWatchSet())) }},
 		{"jobs", 0, func() error {
-			jobs.Due(db.Local(), db.Now())
+			workflow.Due(db.Local(), db.Now())
 			return nil
 		}},
 		{"deletions", 0, func() error { return coretest.Err(orchestrate.NewDeleter(db).Step(ctx)) }},

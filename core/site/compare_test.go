@@ -160,7 +160,7 @@ func FuzzCompare(f *testing.F) {
 		`{"settings":1,"files":[null,{"name":1}],"parameters":[{}]}`)
 	f.Add(`{"users":[{"password":"x"}],"orderedHostGroup":[1]}`, `{"users":{"password":1e99}}`)
 	f.Fuzz(func(t *testing.T, a, b string) {
-		for _, kind := range []string{"application", "environment", "orchestration"} {
+		for _, kind := range []string{"application", "environment", "workflow"} {
 			x := as(t, kind, a)
 			y := as(t, kind, b)
 			_ = diffObject(x, y)

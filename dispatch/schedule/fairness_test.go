@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
@@ -50,7 +51,7 @@ func TestDutiesThatRenderDoNotWaitForOneOrganization(t *testing.T) {
 					return err
 				})
 
-				w.job(model.Job{
+				w.job(spec.Job{
 					Name:   "j",
 					Action: "DELETE_HOST",
 					Input:  "organizations/" + org + "/environments/Default/hosts/a",

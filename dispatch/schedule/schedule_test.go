@@ -11,9 +11,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/jobs"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/change/workflow"
+	"github.com/muster-hq/muster/core/comodit"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/dispatch/schedule"
@@ -61,22 +63,23 @@ func (w *fixture) host(name string) {
 	})
 }
 
-func (w *fixture) job(doc model.Job) {
+func (w *fixture) job(doc spec.Job) {
 	w.t.Helper()
 	w.do(func(tx *state.Tx) error {
-		_, err := jobs.Create(tx, w.org, doc, model.Actor{Name: "ann"})
+		_, err := comodit.PutJob(tx, workflow.New(w.org, model.WithAction),
+			doc, workflow.Caller{Actor: model.Actor{Name: "ann"}})
 		return err
 	})
 }
 
-func (w *fixture) getJob(name string) model.Job {
+func (w *fixture) getJob(name string) spec.Job {
 	w.t.Helper()
-	j, err := jobs.ByName(w.db.Local(), w.org, name)
+	j, err := comodit.Jobs.Find(w.db.Local(), w.org, name)
 	if err != nil {
 		w.t.Fatal(err)
 	}
 
-	return jobs.Doc(w.db.Local(), j)
+	return comodit.Job(w.db.Local(), j)
 }
 
 func (w *fixture) hosts() int {
@@ -91,18 +94,16 @@ func (w *fixture) startLeader() (stop func()) {
 		done <- schedule.Run(ctx, schedule.Config{
 			Store: w.db,
 			Log:   slog.New(slog.DiscardHandler),
-			World: jobs.World{
-				Actions: rollout.World{Grants: func(_ state.Reader, _ model.Actor, orgID string) access.Grants {
-					w.mu.Lock()
-					defer w.mu.Unlock()
-					w.asked = append(w.asked, orgID)
-					if !w.allowed {
-						return access.Grants{}
-					}
+			World: rollout.World{Grants: func(_ state.Reader, _ model.Actor, orgID string) access.Grants {
+				w.mu.Lock()
+				defer w.mu.Unlock()
+				w.asked = append(w.asked, orgID)
+				if !w.allowed {
+					return access.Grants{}
+				}
 
-					return access.Uniform(model.AllPermissions)
-				}},
-			},
+				return access.Uniform(model.AllPermissions)
+			}},
 		})
 	}()
 
@@ -122,9 +123,9 @@ func TestJobsRunWhenDue(t *testing.T) {
 		w.host("a")
 		w.host("b")
 		at := time.Now().Add(90 * time.Second)
-		w.job(model.Job{Name: "once", Action: "DELETE_HOST", Input: input("a"), Date: model.FormatTime(at)})
-		w.job(model.Job{Name: "off", Action: "DELETE_HOST", Input: input("b"), Cron: "* * * * *", Enabled: []byte("false")})
-		w.job(model.Job{Name: "often", Action: "REBUILD_HOST", Input: input("b"), Cron: "* * * * *"})
+		w.job(spec.Job{Name: "once", Action: "DELETE_HOST", Input: input("a"), Date: model.FormatTime(at)})
+		w.job(spec.Job{Name: "off", Action: "DELETE_HOST", Input: input("b"), Cron: "* * * * *", Enabled: []byte("false")})
+		w.job(spec.Job{Name: "often", Action: "REBUILD_HOST", Input: input("b"), Cron: "* * * * *"})
 
 		// With two leaders, as while the old one has not noticed the new one, each run still happens once.
 		first := w.startLeader()
@@ -148,20 +149,20 @@ func TestJobsRunWhenDue(t *testing.T) {
 		first()
 		time.Sleep(10 * time.Minute)
 		synctest.Wait()
-		row, _ := jobs.ByName(w.db.Local(), w.org, "often")
-		if row.Runs < 11 || row.Runs > 13 {
-			t.Errorf("a job for every minute ran %d times in 12 minutes", row.Runs)
+		row, _ := comodit.Jobs.Find(w.db.Local(), w.org, "often")
+		if row.Schedule.Runs < 11 || row.Schedule.Runs > 13 {
+			t.Errorf("a job for every minute ran %d times in 12 minutes", row.Schedule.Runs)
 		}
 
 		second()
-		before := row.Runs
+		before := row.Schedule.Runs
 		time.Sleep(time.Hour) // without a leader
 		third := w.startLeader()
 		time.Sleep(time.Second)
 		synctest.Wait()
-		row, _ = jobs.ByName(w.db.Local(), w.org, "often")
-		if row.Runs != before+1 {
-			t.Errorf("after an hour without a leader it ran %d times, want 1", row.Runs-before)
+		row, _ = comodit.Jobs.Find(w.db.Local(), w.org, "often")
+		if row.Schedule.Runs != before+1 {
+			t.Errorf("after an hour without a leader it ran %d times, want 1", row.Schedule.Runs-before)
 		}
 
 		third()
@@ -173,9 +174,9 @@ func TestJobsRunWithRightsOfTheirAuthor(t *testing.T) {
 		w := newFixture(t)
 		w.allowed = false
 		w.host("a")
-		w.job(model.Job{Name: "j", Action: "DELETE_HOST", Input: input("a"), Cron: "* * * * *"})
-		w.job(model.Job{Name: "none", Action: "DELETE_HOST", Input: input("zz"), Cron: "* * * * *"})
-		w.job(model.Job{Name: "odd", Action: "DANCE", Input: input("a"), Cron: "* * * * *"})
+		w.job(spec.Job{Name: "j", Action: "DELETE_HOST", Input: input("a"), Cron: "* * * * *"})
+		w.job(spec.Job{Name: "none", Action: "DELETE_HOST", Input: input("zz"), Cron: "* * * * *"})
+		w.job(spec.Job{Name: "odd", Action: "DANCE", Input: input("a"), Cron: "* * * * *"})
 		stop := w.startLeader()
 		time.Sleep(61 * time.Second)
 		synctest.Wait()
@@ -187,7 +188,7 @@ func TestJobsRunWithRightsOfTheirAuthor(t *testing.T) {
 
 		stop()
 		w.allowed = true
-		w.do(func(tx *state.Tx) error { return jobs.Delete(tx, w.org, w.getJob("j").UUID) })
+		w.do(func(tx *state.Tx) error { return workflow.Delete(tx, w.org, w.getJob("j").UUID) })
 		stop = w.startLeader()
 		time.Sleep(61 * time.Second)
 		synctest.Wait()
@@ -207,7 +208,7 @@ func TestJobsOfOrganizationsStartRoundRobin(t *testing.T) {
 		for i := range 40 {
 			name := "h" + strconv.Itoa(i)
 			w.host(name)
-			w.job(model.Job{Name: name, Action: "DELETE_HOST", Input: input(name), Date: at})
+			w.job(spec.Job{Name: name, Action: "DELETE_HOST", Input: input(name), Date: at})
 		}
 
 		busy := w.org
@@ -218,7 +219,7 @@ func TestJobsOfOrganizationsStartRoundRobin(t *testing.T) {
 		})
 
 		w.host("a")
-		w.job(model.Job{
+		w.job(spec.Job{
 			Name:   "a",
 			Action: "DELETE_HOST",
 			Input:  "organizations/quiet/environments/Default/hosts/a",
@@ -240,10 +241,10 @@ func TestCronJobRunsOnTimeAfterTheClusterTimeWasSetBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)
 		w.host("a")
-		w.job(model.Job{Name: "daily", Action: "DELETE_HOST", Input: input("a"), Cron: "0 3 * * *"})
+		w.job(spec.Job{Name: "daily", Action: "DELETE_HOST", Input: input("a"), Cron: "0 3 * * *"})
 		w.do(func(tx *state.Tx) error {
-			j, _ := state.Edit[model.JobRow](tx, state.Keys[model.JobRow](tx, model.ScheduledJobs)[0])
-			j.Next = j.NextRun(tx.Now().AddDate(0, 1, 0))
+			j, _ := state.Edit[model.WorkflowRow](tx, state.Keys[model.WorkflowRow](tx, model.ScheduledWorkflows)[0])
+			j.Schedule.Next = j.Schedule.NextRun(tx.Now().AddDate(0, 1, 0))
 			return state.Put(tx, j)
 		})
 		defer w.startLeader()()

@@ -15,8 +15,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/jobs"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/workflow"
+	"github.com/muster-hq/muster/core/comodit"
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -199,13 +201,14 @@ func (r *rig) jobsFail(count int) {
 	name := func(i int) string { return "j" + strconv.Itoa(i) }
 	r.do(func(tx *state.Tx) error {
 		for i := range count {
-			_, err := jobs.Create(tx, r.org, model.Job{
-				Name:    name(i),
-				Cron:    "* * * * *",
-				Enabled: json.RawMessage("true"),
-				Action:  "STOP_HOST",
-				Input:   "organizations/acme/environments/none/hosts/none",
-			}, model.Actor{Name: "ann"})
+			_, err := comodit.PutJob(tx, workflow.New(r.org, model.WithAction),
+				spec.Job{
+					Name:    name(i),
+					Cron:    "* * * * *",
+					Enabled: json.RawMessage("true"),
+					Action:  "STOP_HOST",
+					Input:   "organizations/acme/environments/none/hosts/none",
+				}, workflow.Caller{Actor: model.Actor{Name: "ann"}})
 			if err != nil {
 				return err
 			}
@@ -219,13 +222,13 @@ func (r *rig) jobsFail(count int) {
 	r.mu.Unlock()
 	r.do(func(tx *state.Tx) error {
 		for i := range count {
-			j, err := jobs.ByName(tx, r.org, name(i))
+			j, err := comodit.Jobs.Find(tx, r.org, name(i))
 			if err == nil {
-				err = jobs.FailDue(tx, j.ID, model.Errorf(model.NotFound, "no such host"))
+				err = workflow.FailDue(tx, j.ID, model.Errorf(model.NotFound, "no such host"))
 			}
 
 			if err == nil {
-				err = jobs.Delete(tx, r.org, j.ID)
+				err = workflow.Delete(tx, r.org, j.ID)
 			}
 
 			if err != nil {

@@ -35,11 +35,10 @@ func TestTypesTakeTheirSecretsFromTags(t *testing.T) {
 	want := map[string][]string{
 		"applicationkey": {"token", "secretKey"},
 		"git":            {"token"},
-		"job":            {"operation.arguments"}, // any argument may be a password
 		"notification":   {"value"},
 		"webhook":        {"token", "signingSecret"},
 	}
-	for _, kind := range append(model.Types(), model.WorkflowType()) {
+	for _, kind := range model.Types() {
 		if got := kind.Secrets(); !slices.Equal(got, want[kind.Name]) {
 			t.Errorf("the secrets of %s are %v, want %v", kind.Name, got, want[kind.Name])
 		}

@@ -97,32 +97,6 @@ func FuzzHostgroup(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) { fuzzPlain[model.Hostgroup](t, data) })
 }
 
-func FuzzOrchestration(f *testing.F) {
-	f.Add([]byte(
-		`{"name":"o","applicationsOperations":[{"application":"a","handler":"h"}],"orderedHostGroup":[{"hostGroup":{"name":"g"}}]}`))
-	f.Add([]byte(
-		`{"name":"o","query":"*","applicationsOperations":[{"action":"command","argv":["a","${_host.name}"],"host":"a/b"}]}`))
-	f.Fuzz(func(t *testing.T, data []byte) {
-		fuzzPlain[model.Orchestration](t, data)
-		if doc, _ := model.Decode[model.Orchestration](data); doc.Validate() != nil &&
-			model.CodeOf(doc.Validate()) != model.Invalid {
-			t.Fatalf("code of %v", doc.Validate())
-		}
-	})
-}
-
-func FuzzPipeline(f *testing.F) {
-	f.Add([]byte(
-		`{"name":"p","stages":[{"name":"s","order":1,"steps":[{"name":"t","orchestration":"o","orderedHostGroups":[{"hostGroup":{"name":"g"}}]}]}]}`))
-	f.Fuzz(func(t *testing.T, data []byte) {
-		fuzzPlain[model.Pipeline](t, data)
-		if doc, _ := model.Decode[model.Pipeline](data); doc.Validate() != nil &&
-			model.CodeOf(doc.Validate()) != model.Invalid {
-			t.Fatalf("code of %v", doc.Validate())
-		}
-	})
-}
-
 // fuzzPlain decodes a document; refusals must be Invalid.
 func fuzzPlain[T any](t *testing.T, data []byte) {
 	if _, err := model.Decode[T](data); err != nil {

@@ -39,7 +39,7 @@ func rows(org, env, host, id, name string) []row {
 		&model.DistributionContextRow{Attachment: model.Attachment{ID: id, OrgID: org, HostID: host, OfID: "D" + id}},
 		&model.FileLinkRow{Digest: "L" + id, OrgID: org, HostID: host, Owner: owner, File: name},
 		&model.HostgroupRow{Object: object(id, org), Hosts: []string{host}},
-		&model.OrchestrationRow{
+		&model.WorkflowRow{
 			Object:     object(id, org),
 			Hostgroups: []string{"G" + id},
 			Operations: []model.OperationRow{{AppID: "A" + id}},

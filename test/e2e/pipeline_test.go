@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/site"
@@ -120,7 +121,7 @@ func TestNoStepOfAPipelineRunsTwiceWhenTheLeaderIsKilled(t *testing.T) {
 		{"name": "1", "webhook": "before"}, {"name": "2", "orchestration": "roll"}, {"name": "3", "webhook": "silent"}, {"name": "4", "webhook": "after"}]}]}`),
 	}, nil)
 
-	var run model.PipelineContext
+	var run spec.PipelineContext
 	r.call(client.Op{Name: "pipelines.run", Params: r.params("pipe", "release")}, &run)
 	path := r.params("pipe", "release", "ctx", run.UUID)
 	await := func(want model.RunStatus) {
@@ -147,7 +148,7 @@ func TestNoStepOfAPipelineRunsTwiceWhenTheLeaderIsKilled(t *testing.T) {
 	}
 
 	t.Log(run.Error)
-	r.call(client.Op{Name: "pipelines.contexts.restart", Params: path, Body: model.RestartRequest{SkipError: true}}, nil)
+	r.call(client.Op{Name: "pipelines.contexts.restart", Params: path, Body: spec.RestartRequest{SkipError: true}}, nil)
 	await(model.RunStopped)
 	r.expectLogs(wholeUpgrade, 1, 1)
 	if r.called() != "before silent after" {
@@ -183,7 +184,7 @@ func (r *procedureRig) comodit(dir string, node int, args ...string) *running {
 // lastRun returns the id of the newest run of roll.
 func (r *procedureRig) lastRun() string {
 	r.t.Helper()
-	var runs struct{ Items []model.OrchestrationContext }
+	var runs struct{ Items []spec.OrchestrationContext }
 	r.call(client.Op{Name: "orchestrations.contexts.list", Params: r.params("orch", "roll")}, &runs)
 	return runs.Items[0].UUID
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/core/change/delivery"
-	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/change/workflow"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/enrollment"
@@ -324,11 +324,11 @@ func (w *arena) stepLeader() bool {
 
 func (w *arena) runDueJobs() {
 	view := w.db.Local()
-	due, _ := jobs.Due(view, view.Now())
+	due, _ := workflow.Due(view, view.Now())
 	for _, id := range due {
 		world := api.ScheduleWorld(w.world, &w.server.fleet)
-		if err := w.db.Update(w.t.Context(), func(tx *state.Tx) error { return jobs.RunDue(tx, id, world) }); err != nil {
-			w.update(func(tx *state.Tx) error { return jobs.FailDue(tx, id, err) })
+		if err := w.db.Update(w.t.Context(), func(tx *state.Tx) error { return workflow.RunDue(tx, id, world) }); err != nil {
+			w.update(func(tx *state.Tx) error { return workflow.FailDue(tx, id, err) })
 		}
 	}
 }

@@ -692,7 +692,7 @@ func (d *dice) workflowBody() any {
 	body := anyOf(d,
 		object{"steps": []object{step}, "hosts": d.selector(), "hostGroups": []any{}},
 		object{"stages": []object{{"workflow": d.oneOf("roll", "try", "backup"), "hosts": d.selector()}}},
-		object{"comoditJob": object{"action": "STOP_HOST", "input": "environments/Prod/hosts/p2"}},
+		object{"action": object{"do": "stop", "host": "Prod/p2"}},
 		object{"on": []string{"v", "unrelated"}},
 		object{"paused": true})
 	maps.Copy(body, anyOf(d, object{}, object{"schedule": "daily 02:00", "deadline": "1d"}))

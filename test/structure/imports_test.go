@@ -65,8 +65,11 @@ func rules() []rule {
 		{[]string{"internal/redact"}, nil, nil, "server, client, agent and drivers mask secrets in the same way"},
 		{[]string{"fsm/state"}, nil, []string{"fsm/model", "fsm/seal"}, "the state knows rows, not rules"},
 		{[]string{"fsm"}, nil, nil, "if the state machine ran rules, nodes of two versions could apply an entry differently"},
-		{[]string{"core"}, []string{"core/site"}, []string{"fsm/model", "fsm/state", "internal/freemarker", "internal/vuln"},
-			"a rule is a function over a transaction"},
+		{[]string{"core"}, []string{"core/site", "core/comodit"}, []string{
+			"fsm/model", "fsm/state", "internal/freemarker", "internal/vuln",
+		}, "a rule is a function over a transaction"},
+		{[]string{"core/comodit"}, nil, []string{"api/spec", "fsm/model", "fsm/state", "core", "internal/freemarker"},
+			"it translates the API's documents, but knows neither its client nor its handlers"},
 		{[]string{"core/change/plan", "core/change/resolve"}, nil, []string{
 			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "internal/freemarker",
 		}, "planning is pure"},
@@ -173,8 +176,8 @@ func coreLayers() [][]string {
 		{"drift", "gate", "machines"},
 		{"access"},
 		{"enrollment", "offboard", "rollout"},
-		{"jobs", "outcome"},
-		{"workflow"},
+		{"workflow", "outcome"},
+		{"comodit"},
 		{"site"},
 		{"check", "coretest"},
 	}

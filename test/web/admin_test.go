@@ -165,7 +165,7 @@ func TestWorkflowShowsItsNextRunsAndKeepsTheEditOfAnotherUser(t *testing.T) {
 	p.Resize(1440, 900)
 
 	p.Fill("Schedule", "0 3 29 2 *")
-	p.See("29 February", "1 workflow will be created", "1 schedule will be created")
+	p.See("29 February", "1 workflow will be created")
 	inspect(p, "workflow")
 	submit(p)
 	p.See("systemctl is-system-running", "This workflow has not run yet.")

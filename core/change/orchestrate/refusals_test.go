@@ -5,9 +5,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/delivery"
-	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/workflow"
+	"github.com/muster-hq/muster/core/comodit"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/core/lookup"
@@ -267,8 +269,8 @@ func TestRefusals(t *testing.T) {
 			},
 		},
 		"job of the past": {model.Invalid, "is in the past", func(tx *state.Tx) error {
-			_, err := jobs.Create(tx, w.Org, model.Job{Name: "j", Action: "X", Date: "2001-01-01T00:00:00Z"},
-				model.Actor{Name: "alice"})
+			_, err := comodit.PutJob(tx, workflow.New(w.Org, model.WithAction),
+				spec.Job{Name: "j", Action: "X", Date: "2001-01-01T00:00:00Z"}, workflow.Caller{Actor: model.Actor{Name: "alice"}})
 			return err
 		}},
 		"key with an odd time": {model.Invalid, "expirationDate", func(tx *state.Tx) error {

@@ -171,7 +171,7 @@ func (f *fleet) checkCommand(ro *model.RolloutRow, step, host string) error {
 func (f *fleet) checkRunsComplete() error {
 	for _, id := range f.rollouts {
 		for _, h := range f.Viewer().Hosts(f.Rollout(id), model.RolloutSucceeded) {
-			if last := f.ran[slot{h.Host, id}]; f.Rollout(id).Orchestration != nil && last != "in" {
+			if last := f.ran[slot{h.Host, id}]; f.Rollout(id).Workflow != nil && last != "in" {
 				return fmt.Errorf("%s has succeeded in %s after the command %q", h.Host, f.nameOf(id), last)
 			}
 		}

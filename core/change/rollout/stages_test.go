@@ -7,9 +7,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/change/workflow"
+	"github.com/muster-hq/muster/core/comodit"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -28,7 +31,7 @@ func newRelease(t *testing.T) *release {
 	r := &release{procedures: newProcedures(t)}
 	r.group("staging", "h00")
 	r.define("deploy", `"applicationsOperations": [{"action": "command", "argv": ["deploy"]}]`)
-	doc, err := model.Decode[model.Pipeline]([]byte(`{"name": "release", "stages": [
+	doc, err := model.Decode[spec.Pipeline]([]byte(`{"name": "release", "stages": [
 		{"name": "production", "order": 20, "steps": [{"name": "all", "order": 2, "orchestration": "deploy"}, {"name": "tell", "order": 1, "webhook": "announce"}]},
 		{"name": "staging", "order": 10, "steps": [{"name": "try", "orchestration": "deploy", "orderedHostGroups": [{"hostGroup": {"name": "staging"}}]}]}]}`))
 	r.Must(err)
@@ -38,7 +41,7 @@ func newRelease(t *testing.T) *release {
 			return err
 		}
 
-		r.pipeline, err = orchestrate.CreatePipeline(tx, r.Org, doc)
+		r.pipeline, err = comodit.PutPipeline(tx, workflow.New(r.Org, model.WithStages), doc)
 		return err
 	})
 
@@ -86,6 +89,10 @@ func (r *release) advance() (worked bool) {
 	}
 }
 
+func (r *release) pipelineContext() spec.PipelineContext {
+	return comodit.PipelineContext(r.Viewer(), r.Viewer().StagedSummary(r.row()))
+}
+
 func (r *release) row() *model.StagedRunRow {
 	run, err := r.Viewer().GetStagedRun(r.pipeline.ID, r.id)
 	r.Must(err)
@@ -99,7 +106,7 @@ func (r *release) expect(want model.RunStatus, done ...string) {
 	}
 
 	r.expectDone(done...)
-	if got := r.Viewer().PipelineContext(r.row()); got.Status != want {
+	if got := r.pipelineContext(); got.Status != want {
 		r.T.Fatalf("want %s, got %s", want, model.ToJSON(got))
 	}
 }
@@ -115,13 +122,13 @@ func TestPipelineWithFakeWebhookRunsItsStepsByOrder(t *testing.T) {
 	r.expectDone() // no orchestration begins before its turn
 	r.Refused(model.Conflict, "is still running", r.start)
 	r.Refused(model.Conflict, "is still open", func(tx *state.Tx) error {
-		return orchestrate.DeletePipeline(tx, r.Org, r.pipeline.ID)
+		return workflow.Delete(tx, r.Org, r.pipeline.ID)
 	})
 	r.Refused(model.Conflict, "is used by 1 workflow", func(tx *state.Tx) error {
 		return orchestrate.Webhooks().Delete(tx, r.Org, r.Org, "announce")
 	})
 	r.Do(func(tx *state.Tx) error { // the run keeps its version
-		return coretest.Err(orchestrate.UpdatePipeline(tx, r.Org, r.pipeline.ID, []byte(`{"stages": []}`)))
+		return coretest.Err(comodit.PutPipeline(tx, r.pipeline, spec.Pipeline{Name: "release"}))
 	})
 	r.advance()
 	r.control(rollout.VerbPause)
@@ -135,7 +142,7 @@ func TestPipelineWithFakeWebhookRunsItsStepsByOrder(t *testing.T) {
 	r.Advance(91 * 24 * time.Hour)
 	_, _, err := new(rollout.Cleaner).DeleteOld(t.Context(), r.DB)
 	r.Must(err)
-	if len(r.Viewer().PipelineContexts(r.pipeline.ID)) > 0 {
+	if len(r.Viewer().WorkflowRuns(r.pipeline.ID, 1, false)) > 0 {
 		t.Error("an old run is kept")
 	}
 }
@@ -148,8 +155,8 @@ func TestPipelineWithFakeWebhookStopsAtEachFailure(t *testing.T) {
 	r.failing = r.failing[1:]
 	r.control(rollout.VerbRestart)
 	r.expect(model.RunError, "h00: deploy", "announce")
-	r.ExpectJSON(r.Viewer().PipelineContext(r.row()), `stage production/tell: webhook announce: status 500`)
-	if stages := r.Viewer().PipelineContext(r.row()).Stages; stages[0].Status != model.RunStopped ||
+	r.ExpectJSON(r.pipelineContext(), `stage production/tell: webhook announce: status 500`)
+	if stages := r.pipelineContext().Stages; stages[0].Status != model.RunStopped ||
 		stages[1].Status != model.RunError {
 		t.Errorf("the stages are %s", model.ToJSON(stages))
 	}
@@ -228,7 +235,7 @@ func TestFakeWebhookIsNotCalledAgainAfterTheLeaderIsLost(t *testing.T) {
 		}
 
 		r.expect(model.RunError, calls...)
-		r.ExpectJSON(r.Viewer().PipelineContext(r.row()), "it is unknown whether the webhook was called")
+		r.ExpectJSON(r.pipelineContext(), "it is unknown whether the webhook was called")
 	}
 }
 

@@ -7,11 +7,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/gate"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/change/workflow"
+	"github.com/muster-hq/muster/core/comodit"
 	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -53,12 +57,12 @@ func (p *procedures) group(name string, hosts ...string) {
 // define creates an orchestration of the group web from fields of its document.
 func (p *procedures) define(name, fields string) *model.WorkflowRow {
 	p.T.Helper()
-	doc, err := model.Decode[model.Orchestration](
+	doc, err := model.Decode[spec.Orchestration](
 		[]byte(`{"name": "` + name + `", "orderedHostGroup": [{"hostGroup": {"name": "web"}}], ` + fields + `}`))
 	p.Must(err)
 	var o *model.WorkflowRow
 	p.Do(func(tx *state.Tx) (err error) {
-		o, err = orchestrate.CreateOrchestration(tx, p.Org, doc)
+		o, err = comodit.PutOrchestration(tx, workflow.New(p.Org, model.WithSteps), doc)
 		return err
 	})
 
@@ -134,8 +138,8 @@ func (p *procedures) expectDone(want ...string) {
 	p.done = nil
 }
 
-func (p *procedures) context(id string) model.OrchestrationContext {
-	return p.Viewer().Context(p.Rollout(id))
+func (p *procedures) context(id string) spec.OrchestrationContext {
+	return comodit.OrchestrationContext(p.Viewer(), p.Viewer().DescribeRun(p.Rollout(id)))
 }
 
 // expectStatus checks the status of a run, and parts of its document.
@@ -167,8 +171,9 @@ func TestHostsDoAllOperationsOneAfterTheOtherInTheirOrder(t *testing.T) {
 	id := p.run(o)
 	p.expectStatus(id, model.RunRunning, `"status":"WAITING"`)
 	p.Do(func(tx *state.Tx) error { // the run keeps its version
-		return coretest.Err(orchestrate.UpdateOrchestration(tx, p.Org, o.ID,
-			[]byte(`{"applicationsOperations": [{"action": "reboot"}]}`)))
+		doc := document.Workflow(tx, o)
+		doc.Steps = []model.WorkflowStep{{Reboot: &model.RebootStep{}}}
+		return coretest.Err(workflow.Replace(tx, o, doc, workflow.Caller{}))
 	})
 
 	p.expectDone(turnsOf("h03", "h01", "h02")...)
@@ -392,12 +397,11 @@ func TestChangedSettingStartsItsOrchestrationOnceAfterItsChanges(t *testing.T) {
 	t.Parallel()
 	p := newProcedures(t)
 	o := p.define("roll", `"applicationsOperations": [{"action": "command", "argv": ["warm"]}]`)
-	for _, name := range []string{"one", "two"} {
-		p.Do(func(tx *state.Tx) error {
-			return coretest.Err(orchestrate.PutOrchestrationHandler(tx, p.Org, o.ID, "",
-				[]byte(`{"name": "`+name+`", "triggers": ["port"]}`)))
-		})
-	}
+	p.Do(func(tx *state.Tx) error {
+		return coretest.Err(comodit.PutHandlers(tx, o, []spec.OrchestrationHandler{
+			{Name: "one", Triggers: []string{"port"}}, {Name: "two", Triggers: []string{"port"}},
+		}))
+	})
 
 	var runs []*model.RolloutRow
 	p.SetOnline("h00", false)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
@@ -192,7 +193,7 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 		"job":                  "jobs/j",
 	}
 
-	for _, typ := range slices.Backward(model.Types()) { // a change may break the objects that come later
+	for _, typ := range slices.Backward(spec.Types()) { // a change may break the objects that come later
 		i := slices.IndexFunc(p.local.Objects, func(o *site.Object) bool {
 			return o.Type.Name == typ.Name && !strings.HasSuffix(o.Path(), "web1")
 		})
@@ -289,7 +290,7 @@ func (p *fieldProbe) updateNotices(o *site.Object, doc map[string]any, path []st
 	}
 
 	for parts := strings.Split(p.path, "/"); len(parts) > 1; parts = parts[2:] {
-		all := model.Types()
+		all := spec.Types()
 		op.Params[all[slices.IndexFunc(all, func(t model.Type) bool { return t.Path == parts[0] })].Param] = parts[1]
 	}
 

@@ -40,7 +40,7 @@ workflows:
       - reboot
       - upgrade-agent:
   stop:
-    comoditJob: {action: STOP_HOST, input: environments/Dev/hosts/h00}
+    action: {do: stop, host: Dev/h00}
 `
 
 func TestSiteDeclaresWorkflowsAsAWhole(t *testing.T) {

@@ -1,7 +1,6 @@
 package model_test
 
 import (
-	"encoding/json"
 	"strings"
 	"testing"
 	"time"
@@ -110,61 +109,4 @@ func FuzzCron(f *testing.F) {
 			t.Fatalf("%q after %s: %s", text, after, next)
 		}
 	})
-}
-
-func TestJobDocument(t *testing.T) {
-	// As the published client's template has it.
-	const given = `{"name":"name job","description":"d","enabled":"true","input":"organizations/Demo/environments/test/hosts/voila","action":"DELETE_HOST",
-		"organization":"else","cron":"*  * * * *","date":"2018-04-04T15:37:30.612+0200","operation":{"desciption":"NONE","operation":"NONE"},"more":[1]}`
-	j, err := model.Decode[model.Job]([]byte(given))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	j.Normalize()
-	if err := j.Validate(); err != nil {
-		t.Fatal(err)
-	}
-
-	b, err := json.Marshal(j)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	for _, want := range []string{
-		`"enabled":"true"`,
-		`"cron":"* * * * *"`,
-		`"operation":{"desciption":"NONE","operation":"NONE"}`,
-		`"more":[1]`,
-	} {
-		if !strings.Contains(string(b), want) {
-			t.Errorf("%s lacks %s", b, want)
-		}
-	}
-
-	if b, _ := json.Marshal(model.Job{Name: "j"}); !strings.Contains(string(b),
-		`"cron":"","date":"","description":"","input":""`) {
-		t.Errorf("an empty one: %s", b)
-	}
-
-	for change, what := range map[string]string{
-		`{"enabled":"perhaps"}`:               "enabled",
-		`{"cron":"x"}`:                        "five",
-		`{"date":"tomorrow"}`:                 "date",
-		`{"operation":[]}`:                    "operation",
-		`{"action":""}`:                       "action is missing",
-		`{"input":"organizations/o/hosts/h"}`: "input",
-		`{"input":"organizations/o/environments/e/hosts/h/applications/a"}`: "input",
-		`{"name":"a/b"}`: "job",
-	} {
-		bad, err := model.Merge(j, []byte(change))
-		if err == nil {
-			bad.Normalize()
-			err = bad.Validate()
-		}
-
-		if model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), what) {
-			t.Errorf("%s: %v, want %s", change, err, what)
-		}
-	}
 }
