@@ -7,8 +7,8 @@ import (
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/change/workflow"
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -73,10 +73,10 @@ func TestApprovedPipelineStopsForAnEdit(t *testing.T) {
 			g.ask("bob", "GET", request, "", 200, `"command":"probe"`)
 			g.ask("bob", "PUT", request+"/_approve", "", 200, `"state":"done"`)
 			g.setTool(tool)
-			_, err := rollout.PipelineRunner{Store: g.db, World: g.Runner().World}.Step(t.Context(), state.NewWatchSet())
+			_, err := rollout.StageRunner{Store: g.db, World: g.Runner().World}.Step(t.Context(), state.NewWatchSet())
 			g.Must(err)
 			g.Lead()
-			step := state.List[model.PipelineRunRow](g.db.Local(), model.ObjectsOf(g.Org))[0].Steps[0]
+			step := state.List[model.StagedRunRow](g.db.Local(), model.ObjectsOf(g.Org))[0].Steps[0]
 			if got := rollout.StateOf(g.db.Local(), g.Org, step.Rollout); got != want {
 				t.Errorf("the rollout of the step is %s, want %s", got, want)
 			}
@@ -105,11 +105,11 @@ func TestLastEditorCannotApproveTheJobOfAnother(t *testing.T) {
 			g.ask("bob", "POST", pipelines, shipping, 201, "")
 			g.ask("bob", "POST", inAcme+"/jobs/",
 				`{"name": "j", "enabled": true, "cron": "* * * * *", "action": "RUN_PIPELINE", "input": "organizations/acme/pipelines/ship"}`, 201, "")
-			job := state.List[model.JobRow](g.db.Local(), model.ObjectsOf(g.Org))[0]
+			job := state.List[model.WorkflowRow](g.db.Local(), model.ScheduledWorkflows)[0]
 			due := func() string {
 				g.Advance(2 * time.Minute)
 				g.Do(func(tx *state.Tx) error {
-					return jobs.RunDue(tx, job.ID, api.JobWorld(rollout.World{}, &fleet.Index{}))
+					return workflow.RunDue(tx, job.ID, api.ScheduleWorld(rollout.World{}, &fleet.Index{}))
 				})
 				all, err := g.admin.ListStoredRequests(t.Context(), "acme")
 				if err != nil || len(all) == 0 {
@@ -188,7 +188,7 @@ func TestRequestToContinueAPipelineNamesItsRemainingSteps(t *testing.T) {
 		`{"name": "ship", "stages": [{"name": "all", "steps": [{"name": "first", "orchestration": "tier"}]}]}`)
 	g.ask("ann", "PUT", inAcme+"/pipelines/ship/_run", "", 200, "")
 	run := inAcme + "/pipelines/ship/contexts/" +
-		state.List[model.PipelineRunRow](g.db.Local(), model.ObjectsOf(g.Org))[0].ID
+		state.List[model.StagedRunRow](g.db.Local(), model.ObjectsOf(g.Org))[0].ID
 	g.ask("ann", "PUT", run+"/_pause", "", 200, "")
 	g.write("PUT", waveEnv, `{"gates": {"approvalAbove": 0}}`)
 	g.ask("bob", "GET", g.store("ann", "PUT", run+"/_resume", "", "must approve"), "",
@@ -220,7 +220,7 @@ func TestRunsGoOnOnlyThroughTheGates(t *testing.T) {
 				g.write("POST", orchestrations, reloading)
 				g.write("POST", pipelines, shipping)
 				settle := func() {
-					_, err := rollout.PipelineRunner{Store: g.db, World: g.Runner().World}.Step(t.Context(), state.NewWatchSet())
+					_, err := rollout.StageRunner{Store: g.db, World: g.Runner().World}.Step(t.Context(), state.NewWatchSet())
 					g.Must(err)
 					g.Settle()
 				}
@@ -237,7 +237,7 @@ func TestRunsGoOnOnlyThroughTheGates(t *testing.T) {
 				default:
 					g.Failing = []string{"h01"}
 					path = g.startProcedure(path) + "/_restart"
-					body = string(model.ToJSON(model.RestartRequest{SkipError: verb == "skip"}))
+					body = string(model.ToJSON(spec.RestartRequest{SkipError: verb == "skip"}))
 					settle()
 					g.Failing = nil
 				}
@@ -252,4 +252,13 @@ func TestRunsGoOnOnlyThroughTheGates(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestPausingAWorkflowKeepsTheLastEditorOfItsSteps(t *testing.T) {
+	g := newGatedSite(t, 2, `{"approvalAbove": 0}`)
+	g.ask("ann", "POST", workflows, nightly, 201, "")
+	g.ask("bob", "PUT", workflows+"nightly", `{"paused": true}`, 200, `"owner":"ann"`)
+	stored := g.store("admin", "PUT", workflows+"nightly/_run", "", "must approve")
+	g.ask("ann", "PUT", stored+"/_approve", "", 403, "the last to edit")
+	g.ask("bob", "PUT", stored+"/_approve", "", 200, `"state":"done"`)
 }

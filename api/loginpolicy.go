@@ -175,21 +175,21 @@ func hasSensitiveEffect(tx *state.Tx) bool {
 		}
 	}
 
-	startsPipeline := len(state.Created[model.PipelineRunRow](tx)) > 0
-	return startsPipeline || slices.ContainsFunc(gate.Rollouts(tx), runsCommands) || orchestrate.Declassifies(tx)
+	startsStages := len(state.Created[model.StagedRunRow](tx)) > 0
+	return startsStages || slices.ContainsFunc(gate.Rollouts(tx), runsCommands) || orchestrate.Declassifies(tx)
 }
 
 func sensitiveTables() []string {
 	return []string{
 		(*model.GroupRow)(nil).Table(), (*model.InvitationRow)(nil).Table(), (*model.ApplicationKeyRow)(nil).Table(),
 		(*model.EnrollToken)(nil).Table(), (*model.DiscoveryRow)(nil).Table(), (*model.ShareRow)(nil).Table(),
-		(*model.JobRow)(nil).Table(), (*model.OrchestrationRow)(nil).Table(), (*model.PipelineRow)(nil).Table(),
+		(*model.WorkflowRow)(nil).Table(),
 	}
 }
 
 func runsCommands(ro *model.RolloutRow) bool {
 	isCommand := ro.Action != nil && ro.Action.Action == rollout.ActionCommand
-	return isCommand || ro.Waves.Check != "" || ro.Orchestration != nil
+	return isCommand || ro.Waves.Check != "" || ro.Workflow != nil
 }
 
 // authorizeSensitiveRoute requires a recent login for a sensitive route that has no transaction.

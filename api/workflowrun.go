@@ -3,34 +3,34 @@ package api
 import (
 	"errors"
 
-	"github.com/muster-hq/muster/core/change/jobs"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/change/workflow"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// startJob runs a job with the caller's permissions and the waves in the query, and returns its updated row.
-func startJob(c *call, tx *state.Tx, at scope, job *model.JobRow) (*model.JobRow, error) {
+// startScheduled runs a workflow as its schedule would, but with the caller's permissions and the waves in the query.
+// It returns the updated row.
+func startScheduled(c *call, tx *state.Tx, at scope, w *model.WorkflowRow) (*model.WorkflowRow, error) {
 	waves, err := parseWaves(c, tx.Before(), at)
 	if err != nil {
 		return nil, err
 	}
 
-	// An orchestration or a pipeline may plan changes for many hosts, so wait for the organization's share of the CPU.
-	if job.Document.RunsProcedure() {
+	// Steps and stages may plan changes for many hosts, so wait for the organization's share of the CPU.
+	if !w.ActsOnOneHost() {
 		state.Admit(tx, at.org.ID)
 	}
 
-	if c.rollout, c.selection, err = jobs.Run(tx, job.ID, c.caller.asActor(), waves, jobWorld(c)); err != nil {
-		return nil, err
-	}
-
-	return jobs.ByName(tx, at.org.ID, job.Name)
+	w = new(*w)
+	c.rollout, c.selection, err = workflow.Run(tx, w, c.caller.asActor(), waves, c.rolloutServices())
+	return w, err
 }
 
-// startOrchestration completes req with the caller, the host in the path and the waves in the query, and starts the run
+// startSteps completes req with the caller, the host in the path and the waves in the query, and starts the run
 // as the request's rollout.
-func startOrchestration(c *call, tx *state.Tx, at scope, req rollout.RunRequest) (err error) {
+func startSteps(c *call, tx *state.Tx, at scope, req rollout.RunRequest) (err error) {
 	req.Author = c.caller.asActor()
 	if req.Waves, err = parseWaves(c, tx.Before(), at); err != nil {
 		return err
@@ -49,7 +49,7 @@ func startOrchestration(c *call, tx *state.Tx, at scope, req rollout.RunRequest)
 	return nil
 }
 
-// controlRun applies a verb to the run of an orchestration, and makes the result the request's rollout.
+// controlRun applies a verb to the run of a workflow, and makes the result the request's rollout.
 func controlRun(c *call, tx *state.Tx, at scope, run *model.RolloutRow, verb string) (err error) {
 	if !c.rolloutViewer(tx.Before(), at).May(run, verb) {
 		return errForbidden()
@@ -75,33 +75,33 @@ func controlRun(c *call, tx *state.Tx, at scope, run *model.RolloutRow, verb str
 	return err
 }
 
-// startPipeline starts a run of a pipeline with the caller's permissions.
-func startPipeline(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (*model.PipelineRunRow, error) {
+// startStages starts a staged run with the caller's permissions.
+func startStages(c *call, tx *state.Tx, at scope, w *model.WorkflowRow) (*model.StagedRunRow, error) {
 	if waves, err := parseWaves(c, tx.Before(), at); err != nil || waves != (model.Waves{}) {
-		return nil, rollout.ErrPipelineWaves()
+		return nil, rollout.ErrStagedWaves()
 	}
 
 	state.Admit(tx, at.org.ID)
-	req := rollout.PipelineRequest{Pipeline: p, Author: c.caller.asActor()}
-	run, found, err := c.rolloutServices().StartPipeline(tx, req)
+	req := rollout.StagedRequest{Workflow: w, Author: c.caller.asActor()}
+	run, found, err := c.rolloutServices().StartStages(tx, req)
 	if err != nil {
 		return nil, err
 	}
 
 	c.selection = found
-	c.summary = "run " + run.ID + " of workflow " + p.Name
+	c.summary = "run " + run.ID + " of workflow " + w.Name
 	return run, nil
 }
 
-// controlPipelineRun applies a verb to a run of a pipeline, and returns the updated run.
-func controlPipelineRun(
-	c *call, tx *state.Tx, at scope, run *model.PipelineRunRow, verb string,
-) (*model.PipelineRunRow, error) {
-	if !c.rolloutViewer(tx.Before(), at).MayPipeline(run, verb) {
+// controlStagedRun applies a verb to a staged run, and returns the updated run.
+func controlStagedRun(
+	c *call, tx *state.Tx, at scope, run *model.StagedRunRow, verb string,
+) (*model.StagedRunRow, error) {
+	if !c.rolloutViewer(tx.Before(), at).MayControlStages(run, verb) {
 		return nil, errForbidden()
 	}
 
-	run, err := rollout.ControlPipeline(tx, run, verb)
+	run, err := rollout.ControlStages(tx, run, verb)
 	if err != nil {
 		return nil, err
 	}
@@ -114,16 +114,16 @@ func controlPipelineRun(
 	return run, nil
 }
 
-// triggeredRuns holds the orchestration runs that a transaction has started by changing settings.
+// triggeredRuns holds the workflow runs that a transaction has started by changing settings.
 type triggeredRuns struct {
 	runs       []*model.RolloutRow
 	operations []model.PlanOperations // only in a dry run
 }
 
-// triggerRuns starts the orchestrations that are triggered by the settings which a transaction has changed. If one
+// triggerRuns starts the workflows that are triggered by the settings which a transaction has changed. If one
 // cannot run, the whole request fails. It must be called after beginRollout.
 func triggerRuns(c *call, tx *state.Tx, at scope) (err error) {
-	if at.org == nil || c.partOfSite || !c.flag("trigger_orchestration_handler", true) {
+	if at.org == nil || c.partOfSite || !c.flag(spec.ParamTriggerWorkflows, true) {
 		return nil
 	}
 
@@ -135,7 +135,7 @@ func triggerRuns(c *call, tx *state.Tx, at scope) (err error) {
 		}
 
 		const why = "the setting triggers a workflow that cannot run, " +
-			"so nothing was done (trigger_orchestration_handler=false leaves it out): "
+			"so nothing was done (" + spec.ParamTriggerWorkflows + "=false leaves it out): "
 		return &model.Error{
 			Code:     refused.Code,
 			Messages: append([]string{why + refused.Messages[0]}, refused.Messages[1:]...),
@@ -150,9 +150,9 @@ func triggerRuns(c *call, tx *state.Tx, at scope) (err error) {
 func triggerWarnings(c *call, dryRun bool) (all []string) {
 	for _, ro := range c.triggered.runs {
 		if dryRun {
-			all = append(all, "this would start workflow "+ro.Orchestration.Name)
+			all = append(all, "this would start workflow "+ro.Workflow.Name)
 		} else {
-			all = append(all, "this starts workflow "+ro.Orchestration.Name+": see muster rollout show "+ro.ID)
+			all = append(all, "this starts workflow "+ro.Workflow.Name+": see muster rollout show "+ro.ID)
 		}
 	}
 

@@ -109,14 +109,14 @@ func UpdateHostgroup(
 }
 
 // DeleteHostgroup deletes a host group with its settings, but not its hosts. It can fail with a NotFound error, or a
-// Conflict error if an orchestration names it.
+// Conflict error if a workflow names it.
 func DeleteHostgroup(tx *state.Tx, orgID, id string) error {
 	g, err := lookup.ByID[model.HostgroupRow](tx, orgID, id)
 	if err != nil {
 		return err
 	}
 
-	if err := checkNotOrchestrated(tx, id, "host group", g.Name); err != nil {
+	if err := CheckNotInWorkflow(tx, id, "host group", g.Name); err != nil {
 		return err
 	}
 

@@ -45,9 +45,8 @@ func tables() []state.TableDef {
 		objects[model.RpmModuleRow](plaintext), objects[model.GitRow](sealed),
 		objects[model.DistributionRow](sealed), objects[model.PlatformRow](sealed),
 		objects[model.EnvironmentRow](plaintext), objects[model.HostRow](plaintext),
-		objects[model.HostgroupRow](plaintext), objects[model.OrchestrationRow](sealed),
-		objects[model.JobRow](sealed), objects[model.WebhookRow](sealed),
-		objects[model.NotificationRow](sealed), objects[model.PipelineRow](plaintext),
+		objects[model.HostgroupRow](plaintext), objects[model.WorkflowRow](sealed),
+		objects[model.WebhookRow](sealed), objects[model.NotificationRow](sealed),
 
 		ofOrganization(sealed, state.AuditContent, func(o *model.OrganizationRow) string { return o.ID }),
 		ofOrganization(plaintext, state.AuditContent, func(c *model.ContextRow) string { return c.OrgID }),
@@ -125,8 +124,8 @@ func tables() []state.TableDef {
 		internal(sealed, onDisk(state.TableOptions[model.ExecutionRow]{
 			Sealed: func(_ state.Reader, e *model.ExecutionRow) string { return e.OrgID },
 		}, model.OpenExecutions)),
-		internal(sealed, onDisk(state.TableOptions[model.PipelineRunRow]{
-			Sealed: func(_ state.Reader, p *model.PipelineRunRow) string { return p.OrgID },
+		internal(sealed, onDisk(state.TableOptions[model.StagedRunRow]{
+			Sealed: func(_ state.Reader, p *model.StagedRunRow) string { return p.OrgID },
 		}, model.ActiveRollouts)),
 		internal(sealed, state.TableOptions[model.AppliedRow]{
 			Sealed: func(_ state.Reader, a *model.AppliedRow) string { return a.OrgID },

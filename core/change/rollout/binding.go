@@ -30,7 +30,7 @@ func (w World) Digests(ctx context.Context, tx *state.Tx, ownRollout *model.Roll
 		return nil, err
 	}
 
-	others := map[string][]string{} // from the steps of a pipeline, and the runs that the write triggers
+	others := map[string][]string{} // from the steps of a staged run, and the runs that the write triggers
 	for _, changed := range state.Changed[model.RolloutRow](tx) {
 		// A plan covers its repairs only through its time.
 		if changed.New == nil || slices.Contains(state.Notes[repairing](tx), repairing(changed.New.ID)) {
@@ -60,11 +60,11 @@ func (w World) Digests(ctx context.Context, tx *state.Tx, ownRollout *model.Roll
 	return out, nil
 }
 
-// Terms returns the parts of a plan that do not belong to any host: the waves of the orchestration runs and the steps
-// of the pipeline runs that the dry run tx creates, and the revisions that it promotes or returns from.
+// Terms returns the parts of a plan that do not belong to any host: the waves of the workflow runs and the steps
+// of the staged runs that the dry run tx creates, and the revisions that it promotes or returns from.
 func Terms(tx *state.Tx) (terms []string) {
 	for _, ro := range state.Created[model.RolloutRow](tx) {
-		if run := ro.Orchestration; run != nil {
+		if run := ro.Workflow; run != nil {
 			terms = append(terms, run.ID+string(model.ToJSON(ro.Waves)))
 		}
 	}
@@ -78,9 +78,9 @@ func Terms(tx *state.Tx) (terms []string) {
 	}
 
 	slices.Sort(terms)
-	for _, run := range state.Created[model.PipelineRunRow](tx) {
+	for _, run := range state.Created[model.StagedRunRow](tx) {
 		for _, s := range run.Steps {
-			terms = append(terms, s.Stage, s.Name, s.Orchestration, s.WebhookID)
+			terms = append(terms, s.Stage, s.Name, s.Workflow, s.WebhookID)
 		}
 	}
 
@@ -183,16 +183,16 @@ func (w World) turnDigest(view *state.View, ro model.RolloutRow, hostID string) 
 		return ""
 	}
 
-	if ro.Orchestration != nil && ro.Orchestration.Triggered { // the write itself changes the host before its turn
+	if ro.Workflow != nil && ro.Workflow.Triggered { // the write itself changes the host before its turn
 		digest = ""
 	}
 
-	return state.Digest(model.ToJSON([]any{digest, ro.Action, commandsDigest(view, ro.Orchestration, hostID)}))[:32]
+	return state.Digest(model.ToJSON([]any{digest, ro.Action, commandsDigest(view, ro.Workflow, hostID)}))[:32]
 }
 
 // commandsDigest returns a digest of a run's operations, with a host's values substituted into the commands. Commands
 // create no tasks, so the digest of the host's changes does not cover them. It returns "" if run is nil.
-func commandsDigest(r state.Reader, run *model.OrchestrationRun, hostID string) string {
+func commandsDigest(r state.Reader, run *model.StepsRun, hostID string) string {
 	h, ok := state.Get[model.HostRow](r, hostID)
 	if run == nil || !ok {
 		return ""
@@ -229,11 +229,11 @@ func Bind(tx *state.Tx, key string, hosts orchestrate.Digests) (err error) {
 	return state.Put(tx, ro)
 }
 
-// BindSteps calls Bind for the orchestration runs that a transaction triggers or creates as steps of a pipeline. Call
+// BindSteps calls Bind for the workflow runs that a transaction triggers or creates as steps of a staged run. Call
 // it after the transaction was compared with its reviewed plan.
 func (w World) BindSteps(ctx context.Context, tx *state.Tx) error {
 	for _, ro := range state.Created[model.RolloutRow](tx) {
-		if ro.Orchestration == nil || (ro.Orchestration.Pipeline == "" && !ro.Orchestration.Triggered) {
+		if ro.Workflow == nil || (ro.Workflow.StagedRun == "" && !ro.Workflow.Triggered) {
 			continue
 		}
 

@@ -50,7 +50,7 @@ func (f *fleet) startRun(m move) error {
 		}}
 	}
 
-	o := &model.OrchestrationRow{
+	o := &model.WorkflowRow{
 		Object: model.Object{ID: "roll", OrgID: f.Org, Name: "roll"},
 		Operations: []model.OperationRow{
 			command("out", "Default/h00"), {
@@ -61,7 +61,7 @@ func (f *fleet) startRun(m move) error {
 	}
 
 	m.waves.Canary = ""
-	req := rollout.RunRequest{Orchestration: o, Waves: m.waves}
+	req := rollout.RunRequest{Workflow: o, Waves: m.waves}
 	for _, name := range slices.Backward(f.everyHost) {
 		req.Hosts = append(req.Hosts, f.HostRow(f.IDs[name]))
 	}
@@ -79,7 +79,7 @@ func (f *fleet) startRun(m move) error {
 // restartRun continues the newest run, with or without its failed hosts.
 func (f *fleet) restartRun(m move) error {
 	for _, id := range slices.Backward(f.rollouts) {
-		if ro := f.Rollout(id); ro.Orchestration != nil {
+		if ro := f.Rollout(id); ro.Workflow != nil {
 			verb := map[bool]string{false: rollout.VerbRestart, true: rollout.VerbSkip}[m.broken]
 			accepted, err := f.try(verb+" "+f.nameOf(id), func(tx *state.Tx) error {
 				_, err := rollout.ControlRun(tx, ro, verb)
@@ -171,7 +171,7 @@ func (f *fleet) checkCommand(ro *model.RolloutRow, step, host string) error {
 func (f *fleet) checkRunsComplete() error {
 	for _, id := range f.rollouts {
 		for _, h := range f.Viewer().Hosts(f.Rollout(id), model.RolloutSucceeded) {
-			if last := f.ran[slot{h.Host, id}]; f.Rollout(id).Orchestration != nil && last != "in" {
+			if last := f.ran[slot{h.Host, id}]; f.Rollout(id).Workflow != nil && last != "in" {
 				return fmt.Errorf("%s has succeeded in %s after the command %q", h.Host, f.nameOf(id), last)
 			}
 		}

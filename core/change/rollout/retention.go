@@ -43,7 +43,7 @@ type Cleaner struct {
 	outputDue time.Time
 }
 
-// DeleteOld deletes old command output, and the finished rollouts and pipeline runs that are too old or too many, in
+// DeleteOld deletes old command output, and the finished rollouts and staged runs that are too old or too many, in
 // all organizations. It returns the number of deleted rollouts and how long to wait before the next call.
 func (c *Cleaner) DeleteOld(ctx context.Context, store delivery.Store) (deleted int, next time.Duration, err error) {
 	view, err := store.View(ctx)
@@ -66,7 +66,7 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store delivery.Store) (deleted 
 		orgRange := model.ObjectsOf(orgID)
 		isDue := hasDue && !view.Now().Before(orgDue)
 		hasChanged := state.RangeChanged[model.RolloutRow](changed, orgRange) ||
-			state.RangeChanged[model.PipelineRunRow](changed, orgRange) ||
+			state.RangeChanged[model.StagedRunRow](changed, orgRange) ||
 			state.RangeChanged[model.RevisionRow](changed, orgRange)
 		keep := maxRollouts
 		if size := state.StoredBytes(view, orgID); c.hasRoom(view, changed, orgID, size) {
@@ -126,13 +126,13 @@ func (c *Cleaner) trimmedLimit(view *state.View, orgID string) int {
 	return min(max(count/2, minRevisions), maxRollouts)
 }
 
-// deleteOldOf applies the retention limits to one organization. It deletes old revisions, pipeline runs and rollouts.
+// deleteOldOf applies the retention limits to one organization. It deletes old revisions, staged runs and rollouts.
 // It returns the number of deleted rollouts, and the time at which something else will be due for deletion, or the zero
 // time.
 func deleteOldOf(
 	ctx context.Context, store delivery.Store, view *state.View, orgID string, maxRevisions int,
 ) (deleted int, due time.Time, err error) {
-	if due, err = deleteOldPipelineRuns(ctx, store, view, orgID); err != nil {
+	if due, err = deleteOldStagedRuns(ctx, store, view, orgID); err != nil {
 		return 0, due, err
 	}
 
@@ -141,17 +141,17 @@ func deleteOldOf(
 		return 0, due, err
 	}
 
-	pipelineSteps := openPipelineSteps(view, orgID)
+	stageRollouts := openStageRollouts(view, orgID)
 	for ro := range newest(view, orgID, "") {
 		if !limits.isExpired(ro) {
 			continue
 		}
 
-		// An expired rollout stays while it is open, while a pipeline or its replacement still needs it, or while a host has
-		// its unreleased revisions.
+		// An expired rollout stays while it is open, while a staged run or its replacement still needs it, or while a host
+		// has its unreleased revisions.
 		_, isUnreleased := state.Get[model.UnreleasedRow](view, ro.Key())
 		successor, replaced := state.Get[model.RolloutRow](view, model.RolloutKey(orgID, ro.ReplacedBy))
-		isNeeded := pipelineSteps[ro.ID] || isUnreleased || (replaced && successor.Active)
+		isNeeded := stageRollouts[ro.ID] || isUnreleased || (replaced && successor.Active)
 		if isNeeded || load(view, ro).state().Open() {
 			limits.checkAgainAt(view.Now())
 			continue
@@ -197,11 +197,11 @@ func (r *retention) isExpired(ro *model.RolloutRow) bool {
 	return false
 }
 
-// openPipelineSteps returns the IDs of the rollouts that belong to open pipeline runs, which may still restart or skip
+// openStageRollouts returns the IDs of the rollouts that belong to open staged runs, which may still restart or skip
 // them.
-func openPipelineSteps(r state.Reader, orgID string) map[string]bool {
+func openStageRollouts(r state.Reader, orgID string) map[string]bool {
 	ids := map[string]bool{}
-	for _, run := range state.List[model.PipelineRunRow](r, model.ActiveRolloutsOf(orgID)) {
+	for _, run := range state.List[model.StagedRunRow](r, model.ActiveRolloutsOf(orgID)) {
 		for _, step := range run.Steps {
 			ids[step.Rollout] = true
 		}

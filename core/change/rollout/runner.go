@@ -136,7 +136,7 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 // step. It returns how long to wait, like advance.
 //
 // An error delays only the rollout itself and the rollouts that take turns with it because they run the same
-// orchestration.
+// workflow.
 func (u Runner) stepOrganization(ctx context.Context, view *state.View, orgID string) (idle time.Duration, err error) {
 	ended, err := delivery.EndWaits(ctx, u.Store, view, orgID)
 	if ended && err == nil {
@@ -157,7 +157,7 @@ func (u Runner) stepOrganization(ctx context.Context, view *state.View, orgID st
 	var uncertain []*model.RolloutRow // their commits returned an error, but may still have started a wave
 	for _, ro := range slices.Backward(active) {
 		mustWaitFor := func(other *model.RolloutRow) bool {
-			return ro.Halt == "" && ro.Unlisted == 0 && sameOrchestration(ro, other)
+			return ro.Halt == "" && ro.Unlisted == 0 && sameWorkflow(ro, other)
 		}
 		if slices.ContainsFunc(uncertain, mustWaitFor) {
 			continue

@@ -1,7 +1,7 @@
 // Package rollout delivers changes to many hosts in waves.
 //
 // A rollout tracks one request across its hosts. The request is either an edit of the desired state, whose changes are
-// held until their wave, or an action on a selection of hosts, such as a command or an orchestration. A host's turn is
+// held until their wave, or an action on a selection of hosts, such as a command or a workflow. A host's turn is
 // its share of that work. World starts rollouts, Runner advances them on the leader, and Viewer reports their progress.
 // See DESIGN.md.
 package rollout
@@ -345,7 +345,7 @@ func (w World) preview(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRo
 
 // checkApplies returns a skip if a rollout's action doesn't apply to a host. It renders nothing.
 func (w World) checkApplies(tx *state.Tx, ro *model.RolloutRow, host *model.HostRow) error {
-	if ro.Orchestration != nil {
+	if ro.Workflow != nil {
 		_, err := enrolledHost(tx, ro.OrgID, host.ID)
 		return err
 	}

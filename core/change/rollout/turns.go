@@ -20,14 +20,14 @@ import (
 // selectedHost returns the row of the host at a position in the selection of an action.
 func selectedHost(ro *model.RolloutRow, h *model.HostRow, position int) *model.RolloutHostRow {
 	row := delivery.NewRolloutHost(ro, h)
-	if ro.Orchestration != nil {
-		row.Turn = &model.Turn{Position: position, Left: len(ro.Orchestration.Operations)}
+	if ro.Workflow != nil {
+		row.Turn = &model.Turn{Position: position, Left: len(ro.Workflow.Operations)}
 	}
 
 	return row
 }
 
-// inTurnOrder compares hosts by their position in an orchestration, or else by name.
+// inTurnOrder compares hosts by their position in a workflow, or else by name.
 func inTurnOrder(a, b *model.RolloutHostRow) int {
 	if a.Turn != nil && b.Turn != nil {
 		return cmp.Compare(a.Turn.Position, b.Turn.Position)
@@ -36,7 +36,7 @@ func inTurnOrder(a, b *model.RolloutHostRow) int {
 	return cmp.Compare(a.Name, b.Name)
 }
 
-// isBetweenOperations reports whether a host has its turn in an orchestration, and its next operation has not begun.
+// isBetweenOperations reports whether a host has its turn in a workflow, and its next operation has not begun.
 func isBetweenOperations(row *model.RolloutHostRow) bool {
 	if row.Turn == nil || row.State != model.RolloutRunning || row.Turn.Left == 0 {
 		return false
@@ -45,8 +45,8 @@ func isBetweenOperations(row *model.RolloutHostRow) bool {
 	return row.Turn.Last() == nil || row.Turn.Last().State != model.RolloutRunning
 }
 
-// hadNothingToDo reports whether a host was skipped only because it needed none of an orchestration's built-in actions,
-// for example because it has no updates. Unlike a host that lacks the orchestration's application, it is as it should
+// hadNothingToDo reports whether a host was skipped only because it needed none of a workflow's built-in actions,
+// for example because it has no updates. Unlike a host that lacks the workflow's application, it is as it should
 // be.
 func hadNothingToDo(ro *model.RolloutRow, row *model.RolloutHostRow) bool {
 	if row.Turn == nil || row.Turn.Left > 0 {
@@ -58,7 +58,7 @@ func hadNothingToDo(ro *model.RolloutRow, row *model.RolloutHostRow) bool {
 }
 
 func hasBuiltInAction(ro *model.RolloutRow) bool {
-	return slices.ContainsFunc(ro.Orchestration.Operations, func(op model.RunOperation) bool { return op.Action != "" })
+	return slices.ContainsFunc(ro.Workflow.Operations, func(op model.RunOperation) bool { return op.Action != "" })
 }
 
 // isAtPowerOperation reports whether the operation that a host is working on, or would start with, changes its power.
@@ -68,11 +68,11 @@ func isAtPowerOperation(ro *model.RolloutRow, row *model.RolloutHostRow) bool {
 		return false
 	}
 
-	return ro.Orchestration.Operations[max(len(row.Turn.Begun)-1, 0)].Action == model.OperationPower
+	return ro.Workflow.Operations[max(len(row.Turn.Begun)-1, 0)].Action == model.OperationPower
 }
 
-// nextOperation decides the next step of an orchestration run. It returns false if there is nothing specific to
-// orchestrations to do, so that the general rules for rollouts apply.
+// nextOperation decides the next step of a workflow run. It returns false if there is nothing specific to
+// workflows to do, so that the general rules for rollouts apply.
 func (w World) nextOperation(r state.Reader, s status) (step, bool) {
 	ro := *s.RolloutRow
 	due := s.where(isBetweenOperations)
@@ -81,9 +81,9 @@ func (w World) nextOperation(r state.Reader, s status) (step, bool) {
 		return step{rollout: &ro, rows: due, each: cancelTurn}, len(due) > 0
 	case ro.Halt == model.RolloutPaused:
 		return step{}, false
-	case ro.Orchestration.Pipeline != "":
+	case ro.Workflow.StagedRun != "":
 		return step{}, true
-	case ro.Orchestration.After != "":
+	case ro.Workflow.After != "":
 		return afterTrigger(r, ro), true
 	}
 
@@ -102,9 +102,9 @@ func cancelTurn(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) er
 // was replaced, and is canceled if it ended in another way.
 func afterTrigger(r state.Reader, ro model.RolloutRow) step {
 	// Modify a copy, because the stored row is shared. Clearing After ends the wait.
-	run := *ro.Orchestration
+	run := *ro.Workflow
 	id := run.After
-	ro.Orchestration = &run
+	ro.Workflow = &run
 	run.After = ""
 	write, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, id))
 	if !ok {
@@ -128,11 +128,11 @@ func afterTrigger(r state.Reader, ro model.RolloutRow) step {
 	return step{rollout: &ro}
 }
 
-// runWaitReason returns why no host of an orchestration has begun yet, or "".
+// runWaitReason returns why no host of a workflow has begun yet, or "".
 func runWaitReason(ro *model.RolloutRow) string {
-	switch run := ro.Orchestration; {
+	switch run := ro.Workflow; {
 	case run == nil:
-	case run.Pipeline != "":
+	case run.StagedRun != "":
 		return "it waits for the earlier stages of its workflow"
 	case run.After != "":
 		return "it waits for rollout " + run.After + " of the setting that triggers it"
@@ -144,7 +144,7 @@ func runWaitReason(ro *model.RolloutRow) string {
 // operationWaitReason returns why the next operation of a host cannot begin, or "". Only a command has to wait here,
 // because a change for a paused host waits in its queue.
 func operationWaitReason(r state.Reader, ro *model.RolloutRow, row *model.RolloutHostRow) string {
-	op := ro.Orchestration.Operations[len(row.Turn.Begun)]
+	op := ro.Workflow.Operations[len(row.Turn.Begun)]
 	if h, ok := state.Get[model.HostRow](r, cmp.Or(op.HostID, row.HostID)); ok && op.Executes() && h.Pause != nil {
 		return "the host of its next step is paused until " + model.FormatTime(h.Pause.Until)
 	}
@@ -152,7 +152,7 @@ func operationWaitReason(r state.Reader, ro *model.RolloutRow, row *model.Rollou
 	return ""
 }
 
-// beginTurn starts the operations of an orchestration on a host, or on a retry continues at the operation that failed.
+// beginTurn starts the operations of a workflow on a host, or on a retry continues at the operation that failed.
 // It stores row. A host without an agent is skipped, and a host that has moved to another environment is canceled.
 func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	turn := row.Turn
@@ -168,7 +168,7 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 
 		row.Started = tx.Now()
 		if ro.Clearance.Approved { // the approval covers these commands, and operate fails if they change
-			turn.Commands = commandsDigest(tx.Untracked(), ro.Orchestration, row.HostID)
+			turn.Commands = commandsDigest(tx.Untracked(), ro.Workflow, row.HostID)
 		}
 	}
 
@@ -189,7 +189,7 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 	}
 
 	// If a later operation is bound to fail, fail now, before an earlier one takes the host out of service.
-	for i, op := range ro.Orchestration.Operations[len(turn.Begun):] {
+	for i, op := range ro.Workflow.Operations[len(turn.Begun):] {
 		if _, _, err := w.prepare(tx.Untracked(), ro, op, row.HostID); err != nil {
 			return agents.EndRolloutHost(tx, row, model.RolloutFailed,
 				fmt.Sprintf("step %d cannot run: %s", len(turn.Begun)+i+1, err))
@@ -199,7 +199,7 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 	return w.operate(tx, ro, row)
 }
 
-// operate starts a host's next operation in an orchestration run, either as a change or as an execution, and stores
+// operate starts a host's next operation in a workflow run, either as a change or as an execution, and stores
 // row. Operations that have nothing to do on the host are recorded as skipped. If none is left, the host's turn ends:
 // as skipped if all operations were, and otherwise as succeeded. An operation that cannot start fails the host.
 func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
@@ -211,13 +211,13 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 
 		// Commands can contain the host's name, environment and labels. If the run was approved, they must still be the
 		// commands that the approver saw.
-		if turn.Commands != "" && turn.Commands != commandsDigest(tx.Untracked(), ro.Orchestration, row.HostID) {
+		if turn.Commands != "" && turn.Commands != commandsDigest(tx.Untracked(), ro.Workflow, row.HostID) {
 			return agents.EndRolloutHost(tx, row, model.RolloutFailed,
 				"its name, environment or labels make other commands than were approved: restore them and continue, "+
 					"or start a new run")
 		}
 
-		op := ro.Orchestration.Operations[len(turn.Begun)]
+		op := ro.Workflow.Operations[len(turn.Begun)]
 		turn.Begun = append(turn.Begun, model.OperationResult{State: model.RolloutRunning, Started: tx.Now()})
 		turn.Left--
 		err := w.beginOperation(tx, ro, row, op)
@@ -318,7 +318,7 @@ func (w World) prepare(
 		return action, nil, model.Errorf(model.Invalid, "host %s: %s", op.Host, err.Error())
 	}
 
-	author := ro.Orchestration.Author
+	author := ro.Workflow.Author
 	switch {
 	case !w.May(r, author, host, model.PermOperate):
 		return action, nil, model.Errorf(model.Forbidden, "%s may no longer change the host", author.Name)
@@ -337,7 +337,7 @@ func (w World) prepare(
 }
 
 // May reports whether an actor currently has a permission on a host.
-func (w World) May(r state.Reader, actor model.JobActor, h *model.HostRow, permission model.Permission) bool {
+func (w World) May(r state.Reader, actor model.Actor, h *model.HostRow, permission model.Permission) bool {
 	return w.Grants.Get(r, actor, h.OrgID).OnHost(h).Has(permission)
 }
 
@@ -391,7 +391,7 @@ func actionOfOperation(r state.Reader, op model.OperationRow) model.HostAction {
 	return model.HostAction{Action: "handler", Application: lookup.ApplicationName(r, op.AppID), Handler: *op.Handler}
 }
 
-// runOperation runs one operation of an orchestration on a host, and returns the equivalent action. For a command it
+// runOperation runs one operation of a workflow on a host, and returns the equivalent action. For a command it
 // only runs the checks, and the caller starts the command.
 func (w World) runOperation(
 	tx *state.Tx, ro *model.RolloutRow, op model.RunOperation, hostID string,
@@ -408,8 +408,8 @@ func (w World) runOperation(
 	// Run the operation as if it were the rollout's only action.
 	single := *ro
 	single.Action = &a
-	single.Orchestration = nil
-	single.Author = ro.Orchestration.Author
+	single.Workflow = nil
+	single.Author = ro.Workflow.Author
 	if tx.IsDryRun() {
 		_, err = w.runAction(tx, &single, hostID)
 	} else {
@@ -419,14 +419,14 @@ func (w World) runOperation(
 	return a, err
 }
 
-// tryOperations simulates all operations of an orchestration on one host, and returns what each would do. tx must be a
+// tryOperations simulates all operations of a workflow on one host, and returns what each would do. tx must be a
 // dry run. It stops at the first operation that fails, which is the last in the result, and returns its error. The
 // error has the type skip if the host has no agent or every operation would be skipped.
 func (w World) tryOperations(
 	tx *state.Tx, ro *model.RolloutRow, hostID string,
 ) (tried []model.OperationProgress, err error) {
 	if !tx.IsDryRun() {
-		return nil, errors.New("the operations of an orchestration cannot be carried out at once")
+		return nil, errors.New("the operations of a workflow cannot be carried out at once")
 	}
 
 	if _, err := enrolledHost(tx, ro.OrgID, hostID); err != nil {
@@ -435,7 +435,7 @@ func (w World) tryOperations(
 
 	var skipped []error
 	isPowering := false
-	for i, op := range ro.Orchestration.Operations {
+	for i, op := range ro.Workflow.Operations {
 		// A dry run has no driver, so the machine never reaches the state that a second power operation starts from.
 		var action model.HostAction
 		var err error

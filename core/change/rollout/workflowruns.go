@@ -1,18 +1,21 @@
 package rollout
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// WorkflowRuns returns up to limit runs of an orchestration or a pipeline without their hosts and stages, newest first.
-func (v Viewer) WorkflowRuns(id string, limit int) (docs []model.WorkflowRun) {
-	pipelineRuns := newestRunsFirst(state.List[model.PipelineRunRow](v.State, model.RunsOf(id)))
-	for _, run := range pipelineRuns[:min(len(pipelineRuns), limit)] {
-		docs = append(docs, summaryOf(v.PipelineRollout(run)))
+// MaxListedRuns is how many runs of a workflow the API lists.
+const MaxListedRuns = 100
+
+// WorkflowRuns returns up to limit runs of a workflow, newest first. It omits their stages and the steps of their
+// hosts, and lists the hosts only if withHosts is true.
+func (v Viewer) WorkflowRuns(id string, limit int, withHosts bool) (docs []model.WorkflowRun) {
+	stagedRuns := newestRunsFirst(state.List[model.StagedRunRow](v.State, model.RunsOf(id)))
+	for _, run := range stagedRuns[:min(len(stagedRuns), limit)] {
+		docs = append(docs, v.StagedSummary(run))
 	}
 
 	for _, ro := range newestFirst(state.List[model.RolloutRow](v.State, model.RunsOf(id))) {
@@ -22,18 +25,23 @@ func (v Viewer) WorkflowRuns(id string, limit int) (docs []model.WorkflowRun) {
 
 		all := v.load(ro)
 		if visible, ok := v.visible(all); ok {
-			docs = append(docs, v.runSummary(all, visible))
+			doc := v.runSummary(all, visible)
+			if withHosts {
+				doc.Hosts = v.hostQueues(visible, false)
+			}
+
+			docs = append(docs, doc)
 		}
 	}
 
 	return docs
 }
 
-// WorkflowRun returns the pipeline run or the rollout with an ID as a run of a workflow, with the steps of each host.
+// WorkflowRun returns the staged run or the rollout with an ID as a run of a workflow, with the steps of each host.
 // It can fail with a NotFound error.
 func (v Viewer) WorkflowRun(id string) (model.WorkflowRun, error) {
-	if run, ok := v.PipelineRun(id); ok {
-		doc := summaryOf(v.PipelineRollout(run))
+	if run, ok := v.StagedRun(id); ok {
+		doc := v.StagedSummary(run)
 		for _, step := range run.Steps {
 			doc.Stages = append(doc.Stages, v.stageRun(run, step))
 		}
@@ -46,29 +54,39 @@ func (v Viewer) WorkflowRun(id string) (model.WorkflowRun, error) {
 		return model.WorkflowRun{}, ErrNoRun()
 	}
 
+	return v.DescribeRun(ro), nil
+}
+
+// StagedSummary describes a run with stages, but omits the stages.
+func (v Viewer) StagedSummary(run *model.StagedRunRow) model.WorkflowRun {
+	return summaryOf(v.StagedRollout(run))
+}
+
+// DescribeRun describes a rollout as a run of a workflow, with the steps of each host that the caller may see.
+func (v Viewer) DescribeRun(ro *model.RolloutRow) model.WorkflowRun {
 	all := v.load(ro)
 	visible, _ := v.visible(all)
 	doc := v.runSummary(all, visible)
-	if ro.Orchestration != nil {
-		doc.Hosts = v.context(all, visible, true).HostQueues
+	if ro.Workflow != nil {
+		doc.Hosts = v.hostQueues(visible, true)
 	}
 
-	return doc, nil
+	return doc
 }
 
-func (v Viewer) stageRun(run *model.PipelineRunRow, step model.RunStep) model.WorkflowStageRun {
+func (v Viewer) stageRun(run *model.StagedRunRow, step model.RunStep) model.WorkflowStageRun {
 	doc := model.WorkflowStageRun{
 		Name:     step.Title(),
-		Workflow: step.Orchestration,
+		Workflow: step.Workflow,
 		Webhook:  step.Webhook,
 		Rollout:  step.Rollout,
-		Progress: v.stepContext(run, step).Progress,
+		Progress: v.StageProgress(run, step),
 	}
 
 	if ro, err := v.Get(step.Rollout); err == nil && !step.Started.IsZero() {
-		context := v.Context(ro)
-		doc.Hosts = context.HostQueues
-		doc.Reason = context.Reason
+		described := v.DescribeRun(ro)
+		doc.Hosts = described.Hosts
+		doc.Reason = described.Reason
 	}
 
 	return doc
@@ -78,7 +96,7 @@ func (v Viewer) stageRun(run *model.PipelineRunRow, step model.RunStep) model.Wo
 func (v Viewer) runSummary(all, visible status) model.WorkflowRun {
 	doc := summaryOf(v.describe(all, visible))
 	doc.State = all.runState()
-	if all.Orchestration != nil {
+	if all.Workflow != nil {
 		doc.Actions = rolloutVerbs(slices.DeleteFunc(all.runVerbs(v.State), func(verb string) bool {
 			return !v.may(all, verb)
 		}))
@@ -110,15 +128,15 @@ func rolloutVerbs(verbs []string) []string {
 	return verbs
 }
 
-// PipelineRun returns the run of a pipeline with an ID, or false if there is none that the caller may see.
-func (v Viewer) PipelineRun(id string) (*model.PipelineRunRow, bool) {
-	run, ok := state.Get[model.PipelineRunRow](v.State, model.RolloutKey(v.OrgID, id))
+// StagedRun returns the staged run with an ID, or false if there is none that the caller may see.
+func (v Viewer) StagedRun(id string) (*model.StagedRunRow, bool) {
+	run, ok := state.Get[model.StagedRunRow](v.State, model.RolloutKey(v.OrgID, id))
 	return run, ok && v.mayRead("", "")
 }
 
-// currentRollout returns the ID of the rollout of the last orchestration that a pipeline run has reached, or else of
+// currentRollout returns the ID of the rollout of the last workflow that a staged run has reached, or else of
 // its first one.
-func currentRollout(run *model.PipelineRunRow) (id string) {
+func currentRollout(run *model.StagedRunRow) (id string) {
 	for i, step := range run.Steps {
 		if step.Rollout != "" && (i <= run.At || id == "") {
 			id = step.Rollout
@@ -128,20 +146,26 @@ func currentRollout(run *model.PipelineRunRow) (id string) {
 	return id
 }
 
-// PipelineRollout describes a run of a pipeline as one rollout with the hosts of all its steps, so that users can
+// StagedRollout describes a staged run as one rollout with the hosts of all its steps, so that users can
 // control every run in the same way.
-func (v Viewer) PipelineRollout(run *model.PipelineRunRow) model.Rollout {
-	context := v.PipelineContext(run)
+func (v Viewer) StagedRollout(run *model.StagedRunRow) model.Rollout {
+	isForbidden := func(verb string) bool { return !v.MayControlStages(run, verb) }
 	doc := model.Rollout{
 		ID:          run.ID,
 		Description: "Workflow " + run.Name,
 		Workflow:    run.Name,
 		Actor:       run.Actor,
-		Created:     context.Created,
-		Ended:       context.Finished,
-		State:       context.State,
-		Reason:      cmp.Or(context.Error, context.Reason),
-		Actions:     rolloutVerbs(context.Actions),
+		Created:     model.FormatTime(run.Created),
+		Ended:       model.FormatTime(run.Ended),
+		State:       stagedState(v.State, run),
+		Actions:     rolloutVerbs(slices.DeleteFunc(stagedVerbs(v.State, run), isForbidden)),
+	}
+
+	switch current := run.Steps[run.At]; {
+	case doc.State == model.RolloutFailed:
+		doc.Reason = "stage " + current.Title() + ": " + v.StageProgress(run, current).Error
+	case run.Outcome == "" && run.Epoch < v.State.Epoch():
+		doc.Reason = "the cluster was restored or began a new epoch: check that its next steps have not run meanwhile"
 	}
 
 	for _, ro := range v.stageRollouts(run) {
@@ -158,8 +182,8 @@ func (v Viewer) PipelineRollout(run *model.PipelineRunRow) model.Rollout {
 	return doc
 }
 
-// PipelineHosts is like Hosts for a run of a pipeline. A host is listed once for each of its stages.
-func (v Viewer) PipelineHosts(run *model.PipelineRunRow, want model.RolloutState) (hosts []model.RolloutHost) {
+// StagedHosts is like Hosts for a staged run. A host is listed once for each of its stages.
+func (v Viewer) StagedHosts(run *model.StagedRunRow, want model.RolloutState) (hosts []model.RolloutHost) {
 	for _, ro := range v.stageRollouts(run) {
 		hosts = append(hosts, v.Hosts(ro, want)...)
 	}
@@ -167,8 +191,8 @@ func (v Viewer) PipelineHosts(run *model.PipelineRunRow, want model.RolloutState
 	return hosts
 }
 
-// stageRollouts returns the rollouts of a pipeline's run. It omits webhooks, and stages whose hosts are hidden.
-func (v Viewer) stageRollouts(run *model.PipelineRunRow) (rollouts []*model.RolloutRow) {
+// stageRollouts returns the rollouts of a staged run. It omits webhooks, and stages whose hosts are hidden.
+func (v Viewer) stageRollouts(run *model.StagedRunRow) (rollouts []*model.RolloutRow) {
 	for _, step := range run.Steps {
 		if ro, err := v.Get(step.Rollout); err == nil {
 			rollouts = append(rollouts, ro)
@@ -178,9 +202,9 @@ func (v Viewer) stageRollouts(run *model.PipelineRunRow) (rollouts []*model.Roll
 	return rollouts
 }
 
-// PipelineProgress is like Progress for a run of a pipeline. Its failures and waiting hosts belong to the current
+// StagedProgress is like Progress for a staged run. Its failures and waiting hosts belong to the current
 // stage.
-func (v Viewer) PipelineProgress(run *model.PipelineRunRow) model.RolloutProgress {
+func (v Viewer) StagedProgress(run *model.StagedRunRow) model.RolloutProgress {
 	var out model.RolloutProgress
 	if ro, err := v.Get(currentRollout(run)); err == nil {
 		out = v.Progress(ro)
@@ -192,7 +216,7 @@ func (v Viewer) PipelineProgress(run *model.PipelineRunRow) model.RolloutProgres
 		out.Missed = append(out.Missed, v.missed(visible)...)
 	}
 
-	out.Rollout = v.PipelineRollout(run)
+	out.Rollout = v.StagedRollout(run)
 	out.Failed = out.Counts.Failed
 	out.Pending = out.Counts.Pending + out.Counts.Running
 	out.Processed = out.Hosts - out.Pending

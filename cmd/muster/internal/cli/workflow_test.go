@@ -40,7 +40,7 @@ workflows:
       - reboot
       - upgrade-agent:
   stop:
-    comoditJob: {action: STOP_HOST, input: environments/Dev/hosts/h00}
+    action: {do: stop, host: Dev/h00}
 `
 
 func TestSiteDeclaresWorkflowsAsAWhole(t *testing.T) {
@@ -178,7 +178,7 @@ func playWorkflows(site *coretest.Site, done *[]string) func() {
 		return model.DeliveryRecord{}
 	}
 
-	stages := rollout.PipelineRunner{Store: site.DB, World: site.Runner().World, Call: call}
+	stages := rollout.StageRunner{Store: site.DB, World: site.Runner().World, Call: call}
 	return func() {
 		_, err := stages.Step(site.T.Context(), state.NewWatchSet())
 		site.Must(err)
