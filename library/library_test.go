@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/core/appyaml"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
@@ -227,7 +228,7 @@ func TestAcceptedSystemWorksOrNamesTheSettingThatItNeeds(t *testing.T) {
 func TestEveryApplicationIsDescribedAndPrefixesItsKeys(t *testing.T) {
 	for _, name := range library.Names() {
 		_, doc := get(t, name)
-		if doc.Name != name || doc.Format != model.Format2 || doc.Description == "" || len(doc.Compatibility) == 0 {
+		if doc.Name != name || appformat.CheckKept(&doc) != nil || doc.Description == "" || len(doc.Compatibility) == 0 {
 			t.Errorf("%s needs a description and the tested systems, and must not set a name or a format", name)
 		}
 

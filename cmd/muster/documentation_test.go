@@ -15,6 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-hq/muster/core/appyaml"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/core/site/check"
 	"github.com/muster-hq/muster/fsm/model"
@@ -153,11 +154,11 @@ func validateDocument(ctx context.Context, dir, text string) error {
 		}
 	} else {
 		document.SetValueForKey("name", "example")
-		document.SetValueForKey("format", model.Format2)
+		document.SetValueForKey("format", 2)
 	}
 
-	var app model.Application
-	if err := app.UnmarshalJSON(model.ToJSON(document)); err != nil {
+	app, err := appformat.Decode(model.ToJSON(document))
+	if err != nil {
 		return err
 	}
 

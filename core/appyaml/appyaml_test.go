@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/core/appyaml"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
@@ -21,7 +22,7 @@ func read(text string) (*appyaml.Application, error) {
 		return nil, err
 	}
 
-	doc, err := model.Decode[model.Application](model.ToJSON(app.Document))
+	doc, err := appformat.Decode(model.ToJSON(app.Document))
 	if err != nil {
 		return nil, err
 	}
@@ -196,7 +197,7 @@ func TestDerivedNamesDependOnlyOnIdentity(t *testing.T) {
 		"commands: [{run: systemctl daemon-reload, check: ls}]": "systemctl-daemon-reload-46979156",
 		"timezone: [{zone: UTC}]":                               "timezone",
 	} {
-		doc, err := model.Decode[model.Application](model.ToJSON(mustRead(t, resource).Document))
+		doc, err := appformat.Decode(model.ToJSON(mustRead(t, resource).Document))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/testenv"
 )
@@ -222,7 +223,7 @@ func TestValidateApplication(t *testing.T) {
 		{`{"name":"x","packages":[{"name":"a","names":{"dnf":"b,apt=c"}}]}`, "cannot be used on a machine"},
 		{`{"name":"x","packages":[{"name":"a","version":"1.*"}]}`, "cannot be the version"},
 		{`{"name":"x","packages":[{"name":"a","ensure":"absent","hold":true}]}`, "no version and no hold"},
-		{`{"name":"x","packages":[{"name":"a","ensure":"newest"}]}`, "use present or absent"},
+		{`{"name":"x","packages":[{"name":"a","ensure":"newest"}]}`, "use one of present, absent"},
 		{`{"name":"x","repositories":[{"name":"a","location":"http://example.com","managers":["brew"]}]}`,
 			"not a package manager"},
 		{`{"name":"x","packages":[{"name":"--force"}]}`, "cannot be used on a machine"},
@@ -231,9 +232,9 @@ func TestValidateApplication(t *testing.T) {
 		{`{"name":"x","packages":[{"name":"@nodejs:20"},{"name":"@nodejs:18"}]}`, `module "nodejs" is given twice`},
 		{`{"name":"x","packages":[{"name":"a"},{"name":"a"}]}`, "twice"},
 		{`{"name":"x","services":[{"name":"a b"}]}`, "cannot be used on a machine"},
-		{`{"name":"x","users":[{"name":"u","home":"home"}]}`, "must be absolute"},
+		{`{"name":"x","users":[{"name":"u","home":"home"}]}`, "must be an absolute path"},
 		{`{"name":"x","users":[{"name":"u","uid":-2}]}`, "uid is -2"},
-		{`{"name":"x","users":[{"name":"u","shell":"/bin/sh\nroot::0:0"}]}`, "colon or a line end"},
+		{`{"name":"x","users":[{"name":"u","shell":"/bin/sh\nroot::0:0"}]}`, "control character"},
 		{`{"name":"x","groups":[{"name":""}]}`, "group: name is missing"},
 		{`{"name":"x","repositories":[{"name":"r","location":"https://deb.example.com/debian bookworm","components":["main"]}]}`, ""},
 		{`{"name":"x","repositories":[{"name":"r"}]}`, `repository "r": location is missing: specify a URL`},
@@ -243,7 +244,7 @@ func TestValidateApplication(t *testing.T) {
 		{`{"name":"x","parameters":[{"name":"p","key":"k"},{"name":"q","key":"k"}]}`, `parameter key "k" is given twice`},
 		{`{"name":"x","parameters":[{"name":"p","key":"k","schema":{"secret":"yes"}}]}`, "true or false"},
 	} {
-		app, err := model.Decode[model.Application]([]byte(c.doc))
+		app, err := appformat.Decode([]byte(c.doc))
 		if err != nil {
 			t.Fatalf("%s: %v", c.doc, err)
 		}
@@ -275,7 +276,7 @@ func TestNamesThatAgentsRefuseAreInvalid(t *testing.T) {
 		`"files":[{"name":"f","path":"` + strings.Repeat("/abcdefg", 512) + `"}]`:    false,
 		`"directories":[{"name":"d","path":"/srv/d/"},{"name":"e","path":"/srv/d"}]`: false,
 	} {
-		app, err := model.Decode[model.Application]([]byte(`{"name":"x",` + doc + `}`))
+		app, err := appformat.Decode([]byte(`{"name":"x",` + doc + `}`))
 		if err != nil {
 			t.Fatalf("%s: %v", doc, err)
 		}
@@ -354,7 +355,7 @@ func FuzzApplication(f *testing.F) {
 	f.Add([]byte(odd))
 	f.Add([]byte(`{"name":"x","handlers":[{"do":[{"action":"update","resource":"file://"}]}]}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		app, err := model.Decode[model.Application](data)
+		app, err := appformat.Decode(data)
 		if err != nil {
 			if model.CodeOf(err) != model.Invalid {
 				t.Fatalf("code of %v", err)

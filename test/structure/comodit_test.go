@@ -21,7 +21,7 @@ func comoditWords() map[string][]string {
 		"orchestration": nil,
 		"pipeline":      {"cluster"}, // Raft's replication
 		"job": {
-			"agent", "cmd/muster-agent", "fsm/model/appyaml", // jobs of cron, systemd and shells
+			"agent", "cmd/muster-agent", "core/appyaml", // jobs of cron, systemd and shells
 			"dispatch/provision", "drivers", "core/change/plan/boot.go", "core/change/plan/masktext.go", // work on a machine
 			"api/views", "api/design_handler.go", // the computation of a view
 		},

@@ -131,7 +131,7 @@ func TestGenerateIsRefusedWhereItCannotWork(t *testing.T) {
 	t.Parallel()
 	w := coretest.New(t)
 	for doc, says := range map[string]string{
-		`"parameters": [{"name": "p", "key": "p", "generate": 32}]`:                                `this needs "format: 2"`,
+		`"parameters": [{"name": "p", "key": "p", "generate": 32}]`:                                `ComodIT's format doesn't support this`,
 		`"format": 2, "parameters": [{"key": "p", "generate": 3}]`:                                 "specify a length from 8",
 		`"format": 2, "parameters": [{"key": "p", "generate": 32, "value": "x"}]`:                  "keep one",
 		`"format": 2, "parameters": [{"key": "p", "generate": 32, "schema": {"type": "integer"}}]`: "the schema refuses",

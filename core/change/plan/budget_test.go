@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -52,7 +53,7 @@ func allocatedMiB(fn func()) uint64 {
 // preview expands an application that is not stored for the host.
 func (w adapting) preview(r state.Reader, doc string) error {
 	w.T.Helper()
-	draft, err := model.Decode[model.Application]([]byte(doc))
+	draft, err := appformat.Decode([]byte(doc))
 	w.Must(err)
 	host, _ := state.Get[model.HostRow](r, w.HostID)
 	return coretest.Err(plan.PreviewApplication(r, host, "", &draft, resolve.SeeAll))

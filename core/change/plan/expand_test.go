@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/resolve"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/core/lookup"
@@ -323,9 +324,9 @@ func TestMistakesOfFormat2NameTheField(t *testing.T) {
 		file + `"mode": "${.now}"}]`: "only contents may read the time",
 		`"format": 3`:                "format is 3",
 
-		`"files": [{"name": "f", "path": "/f", "when": true}]`:                                                           `files[0].when: this needs "format: 2"`,
-		`"files": [{"name": "f", "path": "/f", "content": "x"}]`:                                                         `files[0].content: this needs "format: 2"`,
-		`"services": [{"name": "s", "enabled": "${x}"}]`:                                                                 `services[0].enabled: this needs "format: 2"`,
+		`"files": [{"name": "f", "path": "/f", "when": true}]`:                                                           `files[0].when: ComodIT's format doesn't support this`,
+		`"files": [{"name": "f", "path": "/f", "content": "x"}]`:                                                         `files[0].content: ComodIT's format doesn't support this`,
+		`"services": [{"name": "s", "enabled": "${x}"}]`:                                                                 `services[0].enabled: the fields of this application cannot be templates`,
 		`"format": 2, "packages": [{"name": "p", "each": ["a"]}]`:                                                        `packages[0].name: with each, the name must depend on the item`,
 		`"format": 2, "handlers": [{"on": ["worker"]}]`:                                                                  `handlers[0].on: "worker" is not a parameter or resource`,
 		`"format": 2, "handlers": [{"do": [{"action": "reload", "resource": "service://s"}]}]`:                           `handlers[0].do[0] names the service "s"`,
@@ -359,7 +360,7 @@ func FuzzExpand(f *testing.F) {
 	f.Add(`{"format": 2, "name": "x", "risky": {"check": ["${sites}"]}, "trees": [{"name": "t", "path": "/t", "when": "${sites}"}],
 		"handlers": [{"do": [{"action": "update", "resource": "tree://t"}]}]}`, "false")
 	f.Fuzz(func(t *testing.T, text, value string) {
-		doc, err := model.Decode[model.Application]([]byte(text))
+		doc, err := appformat.Decode([]byte(text))
 		if err != nil || !json.Valid([]byte(value)) {
 			return
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -14,7 +15,7 @@ import (
 func TestMaskInDraftStandsForAnEmptyDefaultButRevealsNoOther(t *testing.T) {
 	w := newAdapting(t, `{"format": 2, "name": "x", "parameters": [
 		{"key": "empty", "value": "", "schema": {"secret": true}}, {"key": "full", "value": "hush", "schema": {"secret": true}}]}`)
-	draft, err := model.Decode[model.Application]([]byte(`{"format": 2, "name": "x",
+	draft, err := appformat.Decode([]byte(`{"format": 2, "name": "x",
 		"parameters": [{"key": "empty", "value": "********"}, {"key": "full", "value": "********"}],
 		"files": [{"name": "f", "path": "/f", "content": "[${empty}] [${full}]"}]}`))
 	w.Must(err)
