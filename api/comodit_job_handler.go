@@ -51,6 +51,10 @@ func (j *jobRun) start(c *call, tx *state.Tx, at scope) (any, error) {
 		return nil, err
 	}
 
+	if err := comodit.CheckAction(row); err != nil {
+		return nil, err
+	}
+
 	// The transaction may be repeated, so discard the host from an earlier run. Only a job for a single host has a target.
 	j.hostID = ""
 	if h, err := workflow.HostOf(tx, row); err == nil {

@@ -230,7 +230,7 @@ func coreEndCases() []exchange {
 		{"GET", inAcme + "/notification/", "", 200,
 			`"message":"Dev/web1: applications/web/services/nginx has drifted: service nginx: `},
 		{"GET", inAcme + "/agent/", "", 200, `{"count":0,"items":[]`},
-		{"GET", inAcme + "/other/", "", 200, `"message":"job clean up: DELETE_HOST`},
+		{"GET", inAcme + "/other/", "", 200, `"message":"workflow clean up: delete Dev/`},
 		{"GET", inAcme + "/environments/Dev/notification/", "", 200,
 			`"message":"Dev/web1: applications/web/services/nginx has drifted: service nginx: `},
 		{"GET", inAcme + "/environments/Dev/agent/", "", 200, `{"count":0,"items":[]`},

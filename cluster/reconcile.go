@@ -100,7 +100,7 @@ func (n *Node) reconcileMember(ctx context.Context, lead *Lead, m Member) (finis
 	}
 
 	if server != nil && string(server.Address) == m.ClusterAddr {
-		return true, nil // up to date; promoting it to a voter is the autopilot's job
+		return true, nil // up to date; promoting it to a voter is left to the autopilot
 	}
 
 	finished, err = n.addServer(ctx, m, server)

@@ -241,7 +241,7 @@ func (c *Client) ResetApplicationKey(ctx context.Context, org string, key string
 //	DELETE /organizations/{org}/applicationkeys/{key}
 //
 // Options:
-//   - [WithTransferTo]: Name of the API key that takes over this key's jobs, webhooks, channels and discovery rules.
+//   - [WithTransferTo]: Name of the API key that takes over this key's schedules, webhooks, channels and discovery rules.
 func (c *Client) DeleteApplicationKey(ctx context.Context, org string, key string, opts ...Option) error {
 	return c.request("applicationkeys.delete", "", opts, org, key).run(ctx)
 }
@@ -369,7 +369,7 @@ func (c *Client) ListRoleSettings(ctx context.Context, org string, role string, 
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) CreateOrganizationSetting(ctx context.Context, org string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "organization", opts, org).json(body))
 }
@@ -380,7 +380,7 @@ func (c *Client) CreateOrganizationSetting(ctx context.Context, org string, body
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) CreateDistributionSetting(ctx context.Context, org string, dist string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "distribution", opts, org, dist).json(body))
 }
@@ -391,7 +391,7 @@ func (c *Client) CreateDistributionSetting(ctx context.Context, org string, dist
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) CreatePlatformSetting(ctx context.Context, org string, plat string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "platform", opts, org, plat).json(body))
 }
@@ -402,7 +402,7 @@ func (c *Client) CreatePlatformSetting(ctx context.Context, org string, plat str
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) CreateEnvironmentSetting(ctx context.Context, org string, env string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "environment", opts, org, env).json(body))
 }
@@ -413,7 +413,7 @@ func (c *Client) CreateEnvironmentSetting(ctx context.Context, org string, env s
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) CreateHostSetting(ctx context.Context, org string, env string, host string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "host", opts, org, env, host).json(body))
 }
@@ -424,7 +424,7 @@ func (c *Client) CreateHostSetting(ctx context.Context, org string, env string, 
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) CreateApplicationContextSetting(ctx context.Context, org string, env string, host string, app string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "context", opts, org, env, host, app).json(body))
 }
@@ -435,7 +435,7 @@ func (c *Client) CreateApplicationContextSetting(ctx context.Context, org string
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) CreatePlatformContextSetting(ctx context.Context, org string, env string, host string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "platformcontext", opts, org, env, host).json(body))
 }
@@ -446,7 +446,7 @@ func (c *Client) CreatePlatformContextSetting(ctx context.Context, org string, e
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) CreateDistributionContextSetting(ctx context.Context, org string, env string, host string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "distributioncontext", opts, org, env, host).json(body))
 }
@@ -457,7 +457,7 @@ func (c *Client) CreateDistributionContextSetting(ctx context.Context, org strin
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) CreateRoleSetting(ctx context.Context, org string, role string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "role", opts, org, role).json(body))
 }
@@ -577,7 +577,7 @@ func (c *Client) GetRoleSetting(ctx context.Context, org string, role string, ke
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) UpdateOrganizationSetting(ctx context.Context, org string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "organization", opts, org, key).json(body))
 }
@@ -589,7 +589,7 @@ func (c *Client) UpdateOrganizationSetting(ctx context.Context, org string, key 
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) UpdateDistributionSetting(ctx context.Context, org string, dist string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "distribution", opts, org, dist, key).json(body))
 }
@@ -601,7 +601,7 @@ func (c *Client) UpdateDistributionSetting(ctx context.Context, org string, dist
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) UpdatePlatformSetting(ctx context.Context, org string, plat string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "platform", opts, org, plat, key).json(body))
 }
@@ -613,7 +613,7 @@ func (c *Client) UpdatePlatformSetting(ctx context.Context, org string, plat str
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) UpdateEnvironmentSetting(ctx context.Context, org string, env string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "environment", opts, org, env, key).json(body))
 }
@@ -625,7 +625,7 @@ func (c *Client) UpdateEnvironmentSetting(ctx context.Context, org string, env s
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) UpdateHostSetting(ctx context.Context, org string, env string, host string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "host", opts, org, env, host, key).json(body))
 }
@@ -637,7 +637,7 @@ func (c *Client) UpdateHostSetting(ctx context.Context, org string, env string, 
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) UpdateApplicationContextSetting(ctx context.Context, org string, env string, host string, app string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "context", opts, org, env, host, app, key).json(body))
 }
@@ -649,7 +649,7 @@ func (c *Client) UpdateApplicationContextSetting(ctx context.Context, org string
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) UpdatePlatformContextSetting(ctx context.Context, org string, env string, host string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "platformcontext", opts, org, env, host, key).json(body))
 }
@@ -661,7 +661,7 @@ func (c *Client) UpdatePlatformContextSetting(ctx context.Context, org string, e
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) UpdateDistributionContextSetting(ctx context.Context, org string, env string, host string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "distributioncontext", opts, org, env, host, key).json(body))
 }
@@ -673,7 +673,7 @@ func (c *Client) UpdateDistributionContextSetting(ctx context.Context, org strin
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) UpdateRoleSetting(ctx context.Context, org string, role string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "role", opts, org, role, key).json(body))
 }
@@ -684,7 +684,7 @@ func (c *Client) UpdateRoleSetting(ctx context.Context, org string, role string,
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) DeleteOrganizationSetting(ctx context.Context, org string, key string, opts ...Option) error {
 	return c.request("settings.delete", "organization", opts, org, key).run(ctx)
 }
@@ -695,7 +695,7 @@ func (c *Client) DeleteOrganizationSetting(ctx context.Context, org string, key 
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) DeleteDistributionSetting(ctx context.Context, org string, dist string, key string, opts ...Option) error {
 	return c.request("settings.delete", "distribution", opts, org, dist, key).run(ctx)
 }
@@ -706,7 +706,7 @@ func (c *Client) DeleteDistributionSetting(ctx context.Context, org string, dist
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) DeletePlatformSetting(ctx context.Context, org string, plat string, key string, opts ...Option) error {
 	return c.request("settings.delete", "platform", opts, org, plat, key).run(ctx)
 }
@@ -717,7 +717,7 @@ func (c *Client) DeletePlatformSetting(ctx context.Context, org string, plat str
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) DeleteEnvironmentSetting(ctx context.Context, org string, env string, key string, opts ...Option) error {
 	return c.request("settings.delete", "environment", opts, org, env, key).run(ctx)
 }
@@ -728,7 +728,7 @@ func (c *Client) DeleteEnvironmentSetting(ctx context.Context, org string, env s
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) DeleteHostSetting(ctx context.Context, org string, env string, host string, key string, opts ...Option) error {
 	return c.request("settings.delete", "host", opts, org, env, host, key).run(ctx)
 }
@@ -739,7 +739,7 @@ func (c *Client) DeleteHostSetting(ctx context.Context, org string, env string, 
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) DeleteApplicationContextSetting(ctx context.Context, org string, env string, host string, app string, key string, opts ...Option) error {
 	return c.request("settings.delete", "context", opts, org, env, host, app, key).run(ctx)
 }
@@ -750,7 +750,7 @@ func (c *Client) DeleteApplicationContextSetting(ctx context.Context, org string
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) DeletePlatformContextSetting(ctx context.Context, org string, env string, host string, key string, opts ...Option) error {
 	return c.request("settings.delete", "platformcontext", opts, org, env, host, key).run(ctx)
 }
@@ -761,7 +761,7 @@ func (c *Client) DeletePlatformContextSetting(ctx context.Context, org string, e
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) DeleteDistributionContextSetting(ctx context.Context, org string, env string, host string, key string, opts ...Option) error {
 	return c.request("settings.delete", "distributioncontext", opts, org, env, host, key).run(ctx)
 }
@@ -772,7 +772,7 @@ func (c *Client) DeleteDistributionContextSetting(ctx context.Context, org strin
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) DeleteRoleSetting(ctx context.Context, org string, role string, key string, opts ...Option) error {
 	return c.request("settings.delete", "role", opts, org, role, key).run(ctx)
 }
@@ -784,7 +784,7 @@ func (c *Client) DeleteRoleSetting(ctx context.Context, org string, role string,
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) SetOrganizationSettings(ctx context.Context, org string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "organization", opts, org).json(body))
 }
@@ -796,7 +796,7 @@ func (c *Client) SetOrganizationSettings(ctx context.Context, org string, body m
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) SetDistributionSettings(ctx context.Context, org string, dist string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "distribution", opts, org, dist).json(body))
 }
@@ -808,7 +808,7 @@ func (c *Client) SetDistributionSettings(ctx context.Context, org string, dist s
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) SetPlatformSettings(ctx context.Context, org string, plat string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "platform", opts, org, plat).json(body))
 }
@@ -820,7 +820,7 @@ func (c *Client) SetPlatformSettings(ctx context.Context, org string, plat strin
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) SetEnvironmentSettings(ctx context.Context, org string, env string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "environment", opts, org, env).json(body))
 }
@@ -832,7 +832,7 @@ func (c *Client) SetEnvironmentSettings(ctx context.Context, org string, env str
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) SetHostSettings(ctx context.Context, org string, env string, host string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "host", opts, org, env, host).json(body))
 }
@@ -844,7 +844,7 @@ func (c *Client) SetHostSettings(ctx context.Context, org string, env string, ho
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) SetApplicationContextSettings(ctx context.Context, org string, env string, host string, app string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "context", opts, org, env, host, app).json(body))
 }
@@ -856,7 +856,7 @@ func (c *Client) SetApplicationContextSettings(ctx context.Context, org string, 
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) SetPlatformContextSettings(ctx context.Context, org string, env string, host string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "platformcontext", opts, org, env, host).json(body))
 }
@@ -868,7 +868,7 @@ func (c *Client) SetPlatformContextSettings(ctx context.Context, org string, env
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) SetDistributionContextSettings(ctx context.Context, org string, env string, host string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "distributioncontext", opts, org, env, host).json(body))
 }
@@ -880,7 +880,7 @@ func (c *Client) SetDistributionContextSettings(ctx context.Context, org string,
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) SetRoleSettings(ctx context.Context, org string, role string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "role", opts, org, role).json(body))
 }
@@ -1091,7 +1091,7 @@ func (c *Client) UpdateApplicationContext(ctx context.Context, org string, env s
 // Options:
 //   - [WithPurge]: Also remove what uninstalling keeps by default.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) UninstallApplication(ctx context.Context, org string, env string, host string, app string, opts ...Option) error {
 	return c.request("host.applications.delete", "", opts, org, env, host, app).run(ctx)
 }
@@ -2408,7 +2408,7 @@ func (c *Client) ListHostgroupSettings(ctx context.Context, org string, hg strin
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) CreateHostgroupSetting(ctx context.Context, org string, hg string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("hostgroups.settings.create", "", opts, org, hg).json(body))
 }
@@ -2432,7 +2432,7 @@ func (c *Client) GetHostgroupSetting(ctx context.Context, org string, hg string,
 // Options:
 //   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) UpdateHostgroupSetting(ctx context.Context, org string, hg string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("hostgroups.settings.update", "", opts, org, hg, key).json(body))
 }
@@ -2443,7 +2443,7 @@ func (c *Client) UpdateHostgroupSetting(ctx context.Context, org string, hg stri
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) DeleteHostgroupSetting(ctx context.Context, org string, hg string, key string, opts ...Option) error {
 	return c.request("hostgroups.settings.delete", "", opts, org, hg, key).run(ctx)
 }
@@ -2455,7 +2455,7 @@ func (c *Client) DeleteHostgroupSetting(ctx context.Context, org string, hg stri
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body omits.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
+//   - [WithTriggerOrchestrationHandler]: Start the workflows that the setting triggers; true by default.
 func (c *Client) SetHostgroupSettings(ctx context.Context, org string, hg string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("hostgroups.settings.bulk", "", opts, org, hg).json(body))
 }
@@ -4665,6 +4665,7 @@ func (c *Client) DeleteWorkflow(ctx context.Context, org string, workflow string
 //
 // Options:
 //   - [WithQ]: Selector that replaces the workflow's hosts in this run.
+//   - [WithScheduled]: Run it like a scheduled run, which skips offline hosts. Approved schedules use this.
 //   - [WithBatch]: Roll out to hosts in waves of this size: a number, or a percentage such as 25%.
 //   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
 //   - [WithCanary]: Host that receives the change before all others.
@@ -5128,7 +5129,7 @@ func (c *Client) RedeemCLICode(ctx context.Context, body spec.TokenRequest, opts
 //	PUT /organizations/{org}/members/{member}/_offboard
 //
 // Options:
-//   - [WithTransferTo]: Member who takes over the person's API keys, jobs, webhooks, notification channels and discovery rules.
+//   - [WithTransferTo]: Member who takes over the person's API keys, schedules, webhooks, notification channels and discovery rules.
 func (c *Client) OffboardMember(ctx context.Context, org string, member string, opts ...Option) (model.Offboarding, error) {
 	return result[model.Offboarding](ctx, c.request("members.offboard", "", opts, org, member))
 }
@@ -5449,6 +5450,9 @@ func WithRollout(value string) Option { return withQuery("rollout", value) }
 
 // WithSchedule sets the query parameter schedule.
 func WithSchedule(value string) Option { return withQuery("schedule", value) }
+
+// WithScheduled sets the query parameter scheduled.
+func WithScheduled(value bool) Option { return withQuery("scheduled", value) }
 
 // WithSeconds sets the query parameter seconds.
 func WithSeconds(value int) Option { return withQuery("seconds", value) }

@@ -49,6 +49,10 @@ func Job(r state.Reader, w *model.WorkflowRow) spec.Job {
 
 	// If r is a transaction, the progress of a run must not conflict with it.
 	doc.LastResult, doc.LastError = lastResult(state.Committed(r), w.OrgID, schedule)
+	if err := CheckAction(w); err != nil && doc.LastResult == model.RolloutFailed {
+		doc.LastError = err.Error()
+	}
+
 	return doc
 }
 

@@ -3,6 +3,7 @@ package comodit
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -29,6 +30,16 @@ func hostActions() map[string]string {
 		"REBUILD_HOST":    "reapply",
 		"RUN_HANDLER":     "handler",
 	}
+}
+
+// CheckAction returns a Conflict error that lists ComodIT's actions if a job can't run because its action is unknown.
+func CheckAction(w *model.WorkflowRow) error {
+	if !w.ActsOnOneHost() || workflow.IsKnownAction(w.Action.Do) {
+		return nil
+	}
+
+	return model.Errorf(model.Conflict, "this server does not know the action %q: use one of %s",
+		w.Action.Do, strings.Join(slices.Sorted(maps.Keys(hostActions())), ", "))
 }
 
 // runAction returns the action of a job that runs an orchestration or a pipeline.
@@ -107,7 +118,8 @@ func parseInput(input, org string) (map[string]string, error) {
 	}
 
 	const host = `environments/[^/]+/hosts/[^/]+(/applications/[^/]+/handlers/[^/]+)?`
-	if !regexp.MustCompile(`^/*organizations/[^/]+/((orchestrations|pipelines)/[^/]+|` + host + `)/*$`).MatchString(input) {
+	valid := regexp.MustCompile(`^/*organizations/[^/]+/((orchestrations|pipelines)/[^/]+|` + host + `)/*$`)
+	if !valid.MatchString(input) {
 		return nil, model.Errorf(model.Invalid, "input is %q: specify the path of a host, "+
 			"organizations/ORG/environments/ENV/hosts/HOST, followed by /applications/APP/handlers/NAME for RUN_HANDLER", input)
 	}

@@ -86,7 +86,8 @@ func Handlers(w *model.WorkflowRow) []spec.OrchestrationHandler {
 		handlers[i].Triggers = slices.DeleteFunc(handler.Triggers, isRemoved)
 	}
 
-	if i := slices.IndexFunc(handlers, func(h spec.OrchestrationHandler) bool { return h.Name == defaultHandler }); i >= 0 {
+	isDefault := func(handler spec.OrchestrationHandler) bool { return handler.Name == defaultHandler }
+	if i := slices.IndexFunc(handlers, isDefault); i >= 0 {
 		handlers[i].Triggers = append(handlers[i].Triggers, added...)
 	} else if len(added) > 0 {
 		handlers = append(handlers, spec.OrchestrationHandler{UUID: w.ID, Version: 1, Name: defaultHandler, Triggers: added})

@@ -192,7 +192,7 @@ func TestJobsRunWithRightsOfTheirAuthor(t *testing.T) {
 		stop = w.startLeader()
 		time.Sleep(61 * time.Second)
 		synctest.Wait()
-		if e := w.getJob("odd").LastError; !strings.Contains(e, "DELETE_HOST, PROVISION_HOST") {
+		if e := w.getJob("odd").LastError; !strings.Contains(e, "DELETE_HOST, DELETE_INSTANCE") {
 			t.Errorf("an unknown action: %q", e)
 		}
 

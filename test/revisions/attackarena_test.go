@@ -117,7 +117,7 @@ func newArena(t *testing.T) *arena {
 
 	w.api = built
 	w.server.handler = built.Handler()
-	w.world = api.ScheduleWorld(rollout.World{Driver: w.drivers.Driver}, &w.server.fleet).Actions
+	w.world = api.ScheduleWorld(rollout.World{Driver: w.drivers.Driver}, &w.server.fleet)
 	return w
 }
 

@@ -453,7 +453,7 @@ func TestEditOfATriggeredOrchestrationNeedsApproval(t *testing.T) {
 	s.doAs("ann", request{"POST", org + "/orchestrations/", running("announce")})
 
 	stored := s.propose("ann", request{"POST", path + "/handlers/", object{"name": "on-v", "triggers": []string{"v"}}})
-	if source := s.sourceOf("admin", stored); !strings.Contains(source, "triggers") {
+	if source := s.sourceOf("admin", stored); !strings.Contains(source, `+\"on\":\n+  - v`) {
 		t.Errorf("the reviewer doesn't see the new trigger: %s", source)
 	}
 

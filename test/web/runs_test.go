@@ -17,7 +17,9 @@ func TestRunWaitsForApprovalAndIsFollowedStepByStep(t *testing.T) {
 		`{"name": "release", "stages": [{"name": "roll", "workflow": "upgrade", "hosts": "*"}]}`)
 
 	p := s.Open("{O}/workflows/upgrade")
-	p.See("This workflow has not run yet.")
+	p.See("This workflow has not run yet.",
+		"1 run echo ${_host.name} >>drained each host 2 run test -e repaired || ! echo not-$((6*7)) each host")
+	p.Screenshot("workflow-steps")
 	p.Click("Run")
 	p.Fill("Hosts", "name:web1")
 	p.See("web1 2 steps", "echo web1 >>drained")

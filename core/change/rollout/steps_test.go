@@ -73,8 +73,8 @@ func (p *procedures) starting(o *model.WorkflowRow, author string, id *string) c
 	return func(tx *state.Tx) error {
 		tx.SetActor(author)
 		ro, _, err := p.Runner().World.StartRun(tx, rollout.RunRequest{
-			Orchestration: o,
-			Author:        model.Actor{Name: author},
+			Workflow: o,
+			Author:   model.Actor{Name: author},
 		})
 		if err == nil {
 			*id = ro.ID

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/core/lookup"
-	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )

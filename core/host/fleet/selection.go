@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/resolve"
-	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/selector"
 )
@@ -33,8 +32,8 @@ type Selection struct {
 	// NeedsConfirmation means that an action on the selection must be confirmed. Either the selector matches parts of
 	// names, or a warning explains why it may match other hosts than intended.
 	NeedsConfirmation bool
-	// Unsafe is a stronger form of NeedsConfirmation. The selector may match hosts that were meant to be excluded, so
-	// workflows must not use it.
+	// Unsafe is a stronger form of NeedsConfirmation. The selector may match hosts that were meant to be excluded, so runs
+	// must not use it.
 	Unsafe   bool
 	Warnings []string
 

@@ -66,6 +66,7 @@ function SchedulePreview({ org, schedule, at }) {
 
 function Steps({ doc }) {
   const columns = [
+    { title: "#", class: "num muted", width: 40, value: (step) => doc.steps.indexOf(step) + 1 },
     { title: "Step", class: "nowrap", width: "16%", value: nameOfStep },
     { title: "Details", class: "mono anywhere", value: detailsOf },
     { title: "On", class: "muted nowrap", value: (step) => step.host || "each host" },

@@ -91,8 +91,9 @@ func leavesOf(t reflect.Type, above []string, readOnly bool) (all []leaf) {
 // without one it returns nil.
 func at(doc map[string]any, path []string) map[string]any {
 	for _, name := range path[:len(path)-1] {
-		// fillLists can't fill these lists, because its application has format 1.
-		if doc[name] == nil && (name == "followedBy" || name == "warnings") {
+		// fillLists can't fill these lists, because its application has format 1, and its workflow has only an action.
+		unfilled := []string{"followedBy", "warnings", "steps", "stages", "hosts", "operations"}
+		if doc[name] == nil && slices.Contains(unfilled, name) {
 			doc[name] = []any{map[string]any{}}
 		}
 

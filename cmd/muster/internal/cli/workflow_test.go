@@ -258,14 +258,14 @@ func TestOutputCallsThemWorkflows(t *testing.T) {
 	const create = "workflow create night -l app:web --step reboot --schedule daily"
 	stages := "workflow create night2 -f " + sh.file("stages.yaml", "stages: [{workflow: night}]")
 	for _, c := range [][2]string{
-		{create + " --dry-run", "1 schedule would be created.\n1 workflow would be created.\n"},
+		{create + " --dry-run", "Nothing was done.\n1 workflow would be created.\n"},
 		{create, ""},
 		{stages, ""},
 		{"workflow delete night2 --dry-run", "1 workflow would be deleted."},
 		{"search night -o csv", "\nnight,workflow,,/organizations/acme/workflows/night\nnight2,workflow,"},
 		{"events", "workflow.created"},
 		{"audit list --kind workflow", "created workflows/night2"},
-		{"audit list --kind schedule -o json", `"object": "workflows/night"`},
+		{"audit list --kind workflow -o json", `"object": "workflows/night"`},
 	} {
 		// The value of an audited field is quoted as it is stored.
 		got := regexp.MustCompile(`"after": .*|"(path|field)": .*`).ReplaceAllString(sh.ok(c[0]), "")
