@@ -51,7 +51,7 @@ func TestBadInput(t *testing.T) {
 		{"file at the root", "PUT", "/organizations/acme/applications/web/files/site.conf",
 			`{"path": "/"}`, 400, "which is a directory"},
 		{"id no machine has", "POST", "/organizations/acme/applications/",
-			`{"name": "bad", "groups": [{"name": "g", "gid": 4294967295}]}`, 400, "from 0 to 4294967294"},
+			`{"name": "bad", "groups": [{"name": "g", "gid": 4294967295}]}`, 400, "-1 to 4294967294"},
 		{"wrong kind in a file", "POST", "/organizations/acme/applications/",
 			`{"name": "bad", "files": [{"name": "f", "path": "/f"}, {"name": "g", "mode": 644}]}`, 400,
 			"files[1].mode must be a string, not a number"},

@@ -54,7 +54,7 @@ func TestHostileInput(t *testing.T) {
 		{"a setting's key that climbs", "POST", h + "/settings/",
 			`{"key": "../k", "value": 1}`, 400, `key "../k" contains / or %`},
 		{"past 2^53 for an id", "POST", apps, `{"name": "w", "users": [{"name": "u", "uid": 9007199254740993}]}`,
-			400, "uid is 9007199254740993: specify a number from 0 to 4294967294"},
+			400, "uid is 9007199254740993, which is out of range: specify -1 to 4294967294"},
 		{"past 2^64 for an id", "POST", apps, `{"name": "w", "users": [{"name": "u", "uid": 18446744073709551617}]}`,
 			400, "uid must be a whole number, not the number 18446744073709551617"},
 		{"past 2^53 for a count", "POST", "/organizations/acme/environments/Dev/enrolltokens/", `{"uses": 9007199254740993}`,
