@@ -223,6 +223,12 @@ func enlistRetry(tx *state.Tx, rollouts []*model.RolloutRow, old, retry *model.C
 
 	ro := delivery.NewRollout(tx, old.OrgID)
 	ro.Cause = old.Cause
-	_, err := delivery.BeginRollout(tx, ro, model.Waves{})
-	return err
+	if isStored, err := delivery.BeginRollout(tx, ro, model.Waves{}); !isStored || err != nil {
+		return err
+	}
+
+	// Hosts that have failed together are retried together, each in a rollout of its own.
+	stored, _ := state.Edit[model.RolloutRow](tx, ro.Key())
+	stored.Concurrency = 0
+	return state.Put(tx, stored)
 }

@@ -114,6 +114,19 @@ func TestAutomaticRetriesAreBounded(t *testing.T) {
 	expectNoSchedule(s)
 }
 
+func TestRetriesOutsideARolloutHaveNoKnownConcurrency(t *testing.T) {
+	t.Parallel()
+	s := failingSite(t, 2)
+	s.Do(s.SetPort("81"))
+	s.Settle()
+	expectRetries(s, retryInterval, 2)
+
+	ro, ok := state.Get[model.RolloutRow](s.DB.Local(), newestChange(s).Rollout)
+	if !ok || ro.Concurrency != 0 {
+		t.Errorf("the rollout of the retry is %+v", ro)
+	}
+}
+
 func TestAutomaticRetryRevivesNothing(t *testing.T) {
 	t.Parallel()
 	cancelNewest := func(s *coretest.Site) {

@@ -196,7 +196,7 @@ func concurrencyOf(r state.Reader, c *model.Change) int {
 	hosts := 0
 	for _, key := range c.Rollouts() {
 		if ro, ok := state.Get[model.RolloutRow](r, key); ok {
-			hosts = max(hosts, ro.Concurrency, 1)
+			hosts = max(hosts, ro.Concurrency)
 		}
 	}
 
