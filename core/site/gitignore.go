@@ -1,7 +1,6 @@
 package site
 
 import (
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -122,7 +121,7 @@ func askGit(base, dir string, names []string) ([]string, error) {
 
 	defer func() { _ = os.RemoveAll(empty) }()
 
-	if err := gitCommand(empty, "init", "--bare", "--template=").Run(); err != nil {
+	if _, err := gitOutput(exec.Command("git", "init", "--bare", "--template=", empty)); err != nil {
 		return nil, err
 	}
 
@@ -131,24 +130,15 @@ func askGit(base, dir string, names []string) ([]string, error) {
 
 // checkIgnore runs git check-ignore in dir, with additional options for git. A file that Git tracks is never ignored.
 func checkIgnore(dir string, names []string, options ...string) ([]string, error) {
-	cmd := gitCommand(dir, append(options, "-c", "core.fsmonitor=false", "check-ignore", "--stdin", "-z")...)
+	cmd := exec.Command("git", append(options, "-c", "core.fsmonitor=false", "check-ignore", "--stdin", "-z")...)
+	cmd.Dir = dir
 
 	// Without ./, a colon at the start of a name would have a special meaning.
 	cmd.Stdin = strings.NewReader("./" + strings.Join(names, "\x00./") + "\x00")
-	out, err := cmd.Output()
-	if failed, ok := errors.AsType[*exec.ExitError](err); ok && failed.ExitCode() == 1 {
+	out, err := gitOutput(cmd)
+	if cmd.ProcessState.ExitCode() == 1 { // nothing is ignored
 		return nil, nil
-	} else if ok {
-		return nil, errors.New(gitMessage(string(failed.Stderr)))
 	}
 
 	return strings.FieldsFunc(string(out), func(r rune) bool { return r == 0 }), err
-}
-
-// gitCommand returns a command that runs git for the repository of dir, even inside a hook of another repository.
-func gitCommand(dir string, args ...string) *exec.Cmd {
-	cmd := exec.Command("git", args...)
-	cmd.Dir = dir
-	cmd.Env = slices.DeleteFunc(cmd.Environ(), repositoryVariable().MatchString)
-	return cmd
 }

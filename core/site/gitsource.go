@@ -286,9 +286,13 @@ func (b bareRepository) run(ctx context.Context, input string, args ...string) (
 	cmd := exec.CommandContext(ctx, "git", append(options, args...)...)
 	cmd.Stdin = strings.NewReader(input)
 	cmd.WaitDelay = time.Second
+	cmd.Env = append(cmd.Environ(), "GIT_TERMINAL_PROMPT=0", "GIT_ALLOW_PROTOCOL="+strings.Join(gitProtocols(), ":"))
+	return gitOutput(cmd)
+}
 
+// gitOutput runs git and returns its output. Inside a hook, it keeps git from using the hook's repository.
+func gitOutput(cmd *exec.Cmd) ([]byte, error) {
 	cmd.Env = slices.DeleteFunc(cmd.Environ(), repositoryVariable().MatchString)
-	cmd.Env = append(cmd.Env, "GIT_TERMINAL_PROMPT=0", "GIT_ALLOW_PROTOCOL="+strings.Join(gitProtocols(), ":"))
 	out, err := cmd.Output()
 	if failed, ok := errors.AsType[*exec.ExitError](err); ok && len(failed.Stderr) > 0 {
 		return nil, errors.New(gitMessage(string(failed.Stderr)))
