@@ -330,7 +330,7 @@ func TestHotfixOfAnApplicationWithIncludedFilesIsRefused(t *testing.T) {
 	t.Parallel()
 	p := newVaultProject(t)
 	p.file("site/"+vaultTree+".gitignore", "open\nroles")
-	p.writeSite(vaultTree+"roles/galaxy/tasks/main.yml", "[]")
+	p.writeSite("muster.yaml", vaultSite, vaultTree+"roles/galaxy/tasks/main.yml", "[]")
 	p.edit("applications/legacy/application.yaml", "name: t,", "name: t, include: [roles],")
 	p.commitAll()
 	hosts := p.start()
