@@ -49,7 +49,7 @@ type Playbook struct {
 	// runs off.
 	Interval *int `json:"interval,omitempty"`
 	// Observe runs the playbook only with --check, and reports what it would change as drift. Tasks with
-	// `check_mode: false` still run.
+	// `check_mode: false`, `register` and `changed_when: false` still run.
 	Observe bool `json:"observe,omitempty"`
 }
 

@@ -97,8 +97,8 @@ func (r Release) distribution() distribution {
 	return distributionOf(id)
 }
 
-// EndOfLife returns the start of the month in which a release gets its last advisories. OSV has no such dates, and keeps
-// the old records, so they follow from each distribution's schedule. Debian LTS and Ubuntu Pro count.
+// EndOfLife returns the start of the month in which a release gets its last advisories. OSV has no such dates, and
+// keeps the old records, so they follow from each distribution's schedule. Debian LTS and Ubuntu Pro count.
 func (r Release) EndOfLife() time.Time {
 	id, number, _ := strings.Cut(string(r), ":")
 	var major, minor int
