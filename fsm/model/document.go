@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -276,9 +277,10 @@ func jsonValue(v reflect.Value) any {
 
 // field is a field of a struct with its JSON name.
 type field struct {
-	name     string
-	value    reflect.Value
-	readOnly bool
+	name      string
+	value     reflect.Value
+	readOnly  bool
+	omitEmpty bool // an empty list means the same as none
 }
 
 // fieldsOf appends the fields of a struct and of its embedded structs to list.
@@ -286,15 +288,18 @@ func fieldsOf(list []field, s reflect.Value) []field {
 	list = slices.Grow(list, s.NumField())
 	for i := range s.NumField() {
 		f := s.Type().Field(i)
-		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 		switch {
 		case f.Anonymous && name == "" && f.Type.Kind() == reflect.Struct:
 			list = fieldsOf(list, s.Field(i))
 		case !f.IsExported() || name == "-":
-		case name == "":
-			list = append(list, field{f.Name, s.Field(i), false})
 		default:
-			list = append(list, field{name, s.Field(i), strings.Contains(string(f.Tag), `readonly:"true"`)})
+			list = append(list, field{
+				name:      cmp.Or(name, f.Name),
+				value:     s.Field(i),
+				readOnly:  strings.Contains(string(f.Tag), `readonly:"true"`),
+				omitEmpty: options == "omitempty",
+			})
 		}
 	}
 

@@ -31,7 +31,8 @@ type ResourceRef struct{ Type, Key, Name string }
 func declaredFields(v any) map[string]any {
 	set := map[string]any{}
 	for _, f := range fieldsOf(make([]field, 0, 32), reflect.ValueOf(v).Elem()) {
-		if !f.value.IsZero() {
+		isEmpty := f.omitEmpty && f.value.Kind() == reflect.Slice && f.value.Len() == 0
+		if !f.value.IsZero() && !isEmpty {
 			set[f.name] = reflect.Indirect(f.value).Interface()
 		}
 	}

@@ -13,10 +13,10 @@ type Repository struct {
 	// precede it. It is required.
 	Location string `json:"location,omitzero" adopt:"location"`
 	// Components is a list of components to use in addition to the ones in `location`.
-	Components []string `json:"components,omitzero"`
+	Components []string `json:"components,omitempty"`
 	// Managers is the list of package managers that use the repository: `apt`, `dnf`, `zypper`, `pacman` or `apk`.
 	// Other hosts skip it. The default is all of them.
-	Managers []string `json:"managers,omitzero"`
+	Managers []string `json:"managers,omitempty"`
 }
 
 // Source parses the location of the packages. Errors contain no credentials.

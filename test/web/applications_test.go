@@ -163,3 +163,30 @@ func TestApplicationIsBuiltInItsTabs(t *testing.T) {
 	p.See("web-02 In sync")
 	p.Axe()
 }
+
+func TestFormOfAUserHasEveryAttributeThatItsApplicationAllows(t *testing.T) {
+	t.Parallel()
+	s := newProxy(t, "Attributes")
+	s.Do("POST", "{O}/applications/", `{"name": "old", "users": [{"name": "proxy"}]}`)
+	editUser := func(app string) *Page {
+		p := s.Open("{O}/applications/" + app + "/resources")
+		p.Click("Actions for proxy")
+		p.Click("Edit")
+		p.Click("Advanced")
+		p.See("Create home")
+		return p
+	}
+
+	wantAbsent(t, "the form for ComodIT's application", editUser("old").Text(), "Password warn days")
+
+	p := editUser("proxy")
+	p.Screenshots("application-user")
+	p.Fill("Password warn days", "-2")
+	p.See("Enter a whole number, -1 to 99999.")
+	p.Fill("Password warn days", "7")
+	p.Fill("Create home", "No")
+	p.Axe()
+	submitDialog(p)
+	s.WaitFor("{O}/applications/proxy?reveal=true",
+		`{"createHome":false,"name":"proxy","password":"$6$hash-of-proxy","passwordWarnDays":7,"uid":"${uid}"}`)
+}

@@ -66,7 +66,7 @@ func TestInvalidNamesAndWantsRunNothing(t *testing.T) {
 		`{"version":"1 2"}`:                 "version of a package",
 		`{"version":"1.*"}`:                 "version of a package",
 		`{"version":"-1"}`:                  "version of a package",
-		`{"version":"1","ensure":"latest"}`: `goes with "present" only`,
+		`{"version":"1","ensure":"latest"}`: "remove one of them",
 		`{"repository":"-oX=y"}`:            "repository of a package",
 		`{"repository":"/.*/"}`:             "repository of a package",
 		`{"repository":"a,b"}`:              "repository of a package for apt",

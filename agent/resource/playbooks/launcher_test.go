@@ -170,6 +170,16 @@ func TestTasksThatNeedAControllerAreRefusedBeforeTheFirstOne(t *testing.T) {
 			files:   map[string]string{"roles/demo/tasks/join.yml": "[{command: id, delegate_to: web1}]"},
 			reasons: []string{"main.yml:3: for another host", "join.yml:1: delegate_to in a play for web2"},
 		},
+		"an include that differs between other hosts": {
+			files: map[string]string{
+				"site.yml": `
+- {hosts: "db1:web2", tasks: [{include_tasks: "{{ inventory_hostname }}.yml"}]}
+- {hosts: web, gather_facts: false, roles: [demo]}`,
+				"db1.yml":  "[{command: id}]",
+				"web2.yml": "[{command: id, delegate_to: web1}]",
+			},
+			reasons: []string{"web2.yml:1: delegate_to"},
+		},
 		"plays": {
 			files: map[string]string{"site.yml": `
 - {hosts: web, gather_facts: false, roles: [demo]}

@@ -41,7 +41,7 @@ func Translate(doc *model.Application) error {
 		return nil
 	}
 
-	return model.InvalidAt(Key, "format %d is unknown: omit it", doc.Format)
+	return model.InvalidAt(Key, "format is %d, which is unknown: omit it", doc.Format)
 }
 
 func comodITBehavior() model.Behavior {

@@ -27,7 +27,7 @@ func TestFieldsAreRefusedIfTheFormatLacksThemOrTheyHaveNoEffect(t *testing.T) {
 		`"trees": [{"name": "t", "path": "/t", "when": false}]`:                 "trees[0].when" + needs,
 		`"warnings": [{"text": "a"}]`:                                           "warnings" + needs,
 		`"followedBy": [{"application": "b"}]`:                                  "followedBy" + needs,
-		`"format": 3`:                                                           "format 3 is unknown",
+		`"format": 3`:                                                           "format is 3",
 		`"groups": [{"name": "g", "ensure": "absent"}]`:                         "groups[0].ensure" + needs,
 		`"services": [{"name": "s", "running": false}]`:                         "services[0].running" + needs,
 		`"packages": [{"name": "p", "ensure": "latest"}]`:                       "packages[0].ensure" + needs,

@@ -248,17 +248,18 @@ class Preflight:
                     self.controller_writes.append(task)
 
     def include_foreign(self, play, task):
-        """Visits the tasks that a dynamic include adds for the first other host that may run it."""
+        """Visits the tasks that a dynamic include adds for other hosts, once for each distinct file and item."""
+        visited = set()
         for host in self.other_hosts(play):
             try:
-                scopes = possible_iterations(task, self.foreign_scope(play, task, host))
-                for scope in scopes:
-                    self.include(play, task, scope, self.visit_foreign)
+                for scope in possible_iterations(task, self.foreign_scope(play, task, host)):
+                    arguments = [scope.pattern(argument) for argument in leaves_of(task.args)]
+                    key = repr((arguments, scope.variables.get(loop_variable(task))))
+                    if key not in visited:
+                        visited.add(key)
+                        self.include(play, task, scope, self.visit_foreign)
             except MissingSecret:  # it is for the other hosts
-                return
-
-            if scopes:
-                return
+                continue
 
     def foreign_scope(self, play, task, host):
         """Returns the scope of a task on another host. Without its Vault files, only the groups are known."""
