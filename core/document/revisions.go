@@ -437,7 +437,9 @@ func (c *RevisionChanges) applicationFields(app *model.ApplicationRow, other sta
 		for _, item := range items {
 			part, _ := item.(map[string]any)
 			maps.DeleteFunc(part, func(name string, value any) bool {
-				return name == "uuid" || (name == "version" && isNumber(value)) || (name != "value" && isEmpty(value))
+				// An empty list can have an effect, as "groups: []" does.
+				isUnset := name != "value" && (value == nil || value == "")
+				return name == "uuid" || (name == "version" && isNumber(value)) || isUnset
 			})
 		}
 	}

@@ -207,7 +207,7 @@ func diffKey(local, server *Object, key string) []Field {
 	// from none, which isSetOnOneSide detects.
 	isComplete := local.whole || key == "waves"
 	differs := !matches(current, desired) || isSetOnOneSide(key, current, desired) ||
-		(isComplete && !matches(desired, current)) || local.membershipsDiffer(key, current, desired)
+		(isComplete && !declaresAll(desired, current, displayed)) || local.membershipsDiffer(key, current, desired)
 
 	// A step without options is an empty object, and matches can't tell one of those from another.
 	if isWorkflow(local.Type) && key == "steps" && !isEmpty(desired) {
@@ -219,6 +219,13 @@ func diffKey(local, server *Object, key string) []Field {
 	}
 
 	return []Field{newField(Field{Name: key}, local.withoutSecrets(key, displayed), local.withoutSecrets(key, desired))}
+}
+
+// declaresAll reports whether a site's value has everything in the server's value. masked is the server's value with
+// masks for its secrets, which the site may have in their place.
+func declaresAll(desired, current, masked any) bool {
+	hasSameMasks := slices.Equal(archive.MaskedFields("", desired), archive.MaskedFields("", masked))
+	return matches(desired, current) || (hasSameMasks && matches(desired, masked))
 }
 
 // membershipsDiffer reports whether a field of the object lists the users or groups of an application, and only

@@ -11,8 +11,8 @@ import (
 type Application struct {
 	UUID    string `json:"uuid"`
 	Version int    `json:"version"`
-	// Format is 1 for an application in ComodIT's format, which is the default in JSON. Otherwise, omit it in YAML, and
-	// keep the value that converting the YAML has set.
+	// Format is 1 for an application in ComodIT's format. Otherwise, omit it. Reading YAML fills it in, because JSON
+	// without it has ComodIT's format.
 	Format int `json:"format,omitempty"`
 	// Name is the application's name, which is unique in the organization. YAML uses the file's name by default. It is
 	// required in JSON.
@@ -131,7 +131,8 @@ func (a *Application) ClearServerFields() {
 	a.Organization = ""
 	a.Locked = false
 	a.Site = ""
-	a.drop("site", "uuid", "version", "organization", "locked", "canPull", "canPush", "publishedAs", "purchasedAs")
+	a.drop("behavior", "site", "uuid", "version", "organization", "locked", "canPull", "canPush",
+		"publishedAs", "purchasedAs")
 	clearParts(a.Files, a.Parameters)
 }
 

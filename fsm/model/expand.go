@@ -60,9 +60,9 @@ func (p part) failure(err error) *ExpansionError {
 	return &ExpansionError{Part: p.label(), Place: p.place(), Path: path, Err: err}
 }
 
-// Expand turns an application into the ordinary application for one host.
-// It evaluates "when", "each" and the templates in fields by calling evaluate, which supplies the host's settings and
-// facts and must mask secrets. File contents, and attributes that don't identify a resource, remain templates.
+// Expand returns the application as it applies to one host. It evaluates "when", "each" and the templates in fields by
+// calling evaluate, which supplies the host's settings and facts and must mask secrets. File contents, and attributes
+// that don't identify a resource, remain templates.
 //
 // The result depends only on the row and on what evaluate returns. It has been validated, and it shares memory with the
 // row. Errors have the type *ExpansionError.

@@ -11,7 +11,8 @@ import (
 
 // User is a local user account.
 type User struct {
-	// Password is the password hash, as in shadow(5). `!` disables the password, but not SSH keys.
+	// Password is the password hash, as in shadow(5), or a password that the server hashes. `!` disables the password,
+	// but not SSH keys.
 	Password string `json:"password,omitzero" secret:"true"`
 	// KeepPassword is whether to set `password` only while the account has none, so that the user can change it.
 	KeepPassword bool `json:"keepPassword,omitzero"`

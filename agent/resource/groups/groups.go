@@ -42,7 +42,7 @@ type Want struct {
 	resourcetype.Group
 
 	// Joining lists the members that may not exist yet. Creating them adds them to the group.
-	Joining []string `json:"joining"`
+	Joining []string `json:"joining,omitzero"`
 }
 
 func (c *Type) want(id string, raw json.RawMessage) (Want, error) {

@@ -50,3 +50,15 @@ func FuzzCheck(f *testing.F) {
 		}
 	})
 }
+
+func TestCheckRequiresNoAttribute(t *testing.T) {
+	m, err := sys.New(sys.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Close()
+
+	if d, err := groups.New(m, groups.Options{}).Check(t.Context(), "root", []byte(`{}`)); err != nil || !d.Empty() {
+		t.Errorf("Check = %v, %v", d, err)
+	}
+}

@@ -69,10 +69,10 @@ func compile(r state.Reader, app *model.ApplicationRow) *compiled {
 	return c
 }
 
-// newCompiled parses the templates in the fields and parameter defaults of an application, and
-// compiles its parameter schemas. It also records which variables and facts the templates
-// read, so that hosts that agree on those can share one cached expansion, that is, one evaluated copy of the
-// application. Parse errors are stored with their templates, and reported on use.
+// newCompiled parses the templates in the fields and parameter defaults of an application, and compiles its parameter
+// schemas. It also records which variables and facts the templates read, so that hosts that agree on those can share
+// one cached expansion, that is, one evaluated copy of the application. Parse errors are stored with their templates,
+// and reported on use.
 func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 	budget := newBudget(r, app.OrgID)
 	document := model.ToJSON(app.Document)
@@ -242,9 +242,9 @@ func (c *compiled) checkDefaults(parameters []model.Parameter) error {
 	return nil
 }
 
-// Expansion returns a context's application as it applies to its host, which means expanded. If the
-// expansion fails, it returns the application without resources, and an Invalid error that names the application, field
-// and host. The row is nil if the application was deleted. It is shared, and must not be modified.
+// Expansion returns a context's application, expanded for its host. If the expansion fails, it returns the application
+// without resources, and an Invalid error that names the application, field and host. The row is nil if the application
+// was deleted. It is shared, and must not be modified.
 func Expansion(r revision.View, ctx *model.ContextRow) (*model.ApplicationRow, error) {
 	app, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
 	if !ok || !app.Document.IsTemplate() {
@@ -305,10 +305,9 @@ func Installed(r revision.View, orgID, hostID, appName string) (*model.ContextRo
 	return ctx, app, err
 }
 
-// expandFor expands an application for a host: it evaluates the
-// templates in its fields with the settings that the host inherits through chain, which yields a plain list of
-// resources. Secrets, and settings that the permission check see hides, are replaced by masks, so the result can be
-// cached and shown. The result is shared and must not be modified.
+// expandFor expands an application for a host: it evaluates the templates in its fields with the settings that the host
+// inherits through chain, which yields a plain list of resources. Secrets, and settings that the permission check see
+// hides, are replaced by masks, so the result can be cached and shown. The result is shared and must not be modified.
 //
 // On failure it returns the application without resources and an Invalid error.
 func expandFor(

@@ -111,8 +111,8 @@ func resolveChain(r state.Reader, orgID string, chain resolve.Chain, see resolve
 			masked := renderer.noteSources(setting, see)
 
 			// Whatever the caller may not see is masked. There is one exception, if the application is expanded (so that
-			// renderer.defaults is not nil): an empty secret stays empty if the caller may see its owner's ordinary settings. A template must be able
-			// to test whether an optional secret was specified, and a mask would make it look set.
+			// renderer.defaults is not nil): an empty secret stays empty if the caller may see its owner's ordinary settings.
+			// A template must be able to test whether an optional secret was specified, and a mask would make it look set.
 			if renderer.defaults == nil || string(setting.Value) != `""` || !see.Owners(setting) {
 				setting = masked
 			}

@@ -101,8 +101,8 @@ func hasHandler(app *model.ApplicationRow, key string) bool {
 }
 
 // settingsDraft is like draft, for changed settings of an application with Behavior.HandlersRestart: first the
-// resources that now render differently, then the handlers of the changed keys.
-// The draft has no tasks if the settings change nothing there.
+// resources that now render differently, then the handlers of the changed keys. The draft has no tasks if the settings
+// change nothing there.
 func (e edit) settingsDraft() Draft {
 	p := e.after
 	handled := slices.DeleteFunc(slices.Clone(e.keys), func(key string) bool { return !hasHandler(p.app, key) })

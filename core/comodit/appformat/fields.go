@@ -30,7 +30,7 @@ func checkFields(doc *model.Application) error {
 	for _, path := range slices.Concat(foreignFields(doc), foreignValues(doc)) {
 		invalid.Paths = append(invalid.Paths, path)
 		invalid.Messages = append(invalid.Messages,
-			path+`: ComodIT's format doesn't support this: write the application in YAML, without the line "format: 1"`)
+			path+`: ComodIT's format doesn't support this: write the application in YAML, and omit format`)
 	}
 
 	if invalid.Paths == nil {

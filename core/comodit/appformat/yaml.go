@@ -53,15 +53,17 @@ func Show(fields map[string]any) {
 	if fields[Key] == number(formatMuster) {
 		delete(fields, Key)
 	} else {
-		fields[Key] = formatComodIT
+		fields[Key] = number(formatComodIT)
 	}
 }
 
-// EditingAdvice returns what a user must know before editing an application's printed YAML, or "".
+// EditingAdvice returns what a user must know before editing an application's printed YAML, or "". The text
+// continues a comment.
 func EditingAdvice(text []byte) string {
 	if !bytes.HasPrefix(text, []byte("format: 1\n")) {
 		return ""
 	}
 
-	return "Fields that you remove keep their values. Removing the format converts the application."
+	return "Fields that you remove keep their values. Saving drops the unknown fields of resources.\n" +
+		"# Removing the format converts the application: all strings become templates, and services start by default.\n#"
 }

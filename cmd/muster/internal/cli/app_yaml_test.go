@@ -117,7 +117,7 @@ func TestFileConvertsComodITsFormatOnlyOnRequest(t *testing.T) {
 	sh.ok("app create -f " + sh.file("old.json", `{"name": "old"}`))
 	sh.expect("app edit -f "+sh.file("old.yaml", "packages: [at]"), exitUsage, `add the line "format: 1"`)
 	sh.editor(`sed -i "s/^format: 1/packages: [at]/" "$1"`)
-	sh.ok("app edit old")
+	sh.expect("app edit old", exitDone, "format: 1 -> (none)")
 	if got := sh.ok("app show old"); got != "name: old\npackages: [at]\n" {
 		t.Errorf("after the conversion: %s", got)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -104,6 +105,10 @@ func (s *session) readEditable(op client.Op) editable {
 		if f.Tag.Get("readonly") == "" && name != "version" && all[name] != nil {
 			fields[name] = all[name]
 		}
+	}
+
+	if prefix == "applications" {
+		appformat.Show(fields)
 	}
 
 	return fields

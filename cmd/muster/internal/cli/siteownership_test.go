@@ -336,3 +336,27 @@ func TestExportKeepsASettingSecretWithoutItsParameter(t *testing.T) {
 		t.Errorf("the site is\n%s\n%v", text, err)
 	}
 }
+
+func TestExportedPasswordDiffersOnlyIfItIsRemoved(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).writeSite("muster.yaml", "site: acme\norganization: acme\n",
+		"applications/shop.yaml", `users: [{name: shop, password: "$6$a$b"}]`)
+	e.ok("apply --detach " + e.folder)
+
+	copied := exported{e.shell, filepath.Join(e.dir, "exported")}
+	e.ok("export " + copied.folder)
+	copied.unchanged()
+
+	e.edit("applications/shop.yaml", `, password: "$6$a$b"`, "")
+	e.expect("plan "+e.folder, exitDone, "~ application shop")
+}
+
+func TestRevisionShowsAnEmptyListOfGroups(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).writeSite("muster.yaml", "site: acme\norganization: acme\n",
+		"applications/shop.yaml", "users: [{name: shop}]")
+	e.ok("apply --detach " + e.folder)
+	e.edit("applications/shop.yaml", "shop", "shop, groups: []")
+	e.ok("apply --detach " + e.folder)
+	e.expect("revision diff 2", exitDone, "groups: []")
+}
