@@ -52,7 +52,7 @@ type OrchestrationContext struct {
 
 // RestartRequest asks a run that has failed to continue.
 type RestartRequest struct {
-	SkipError bool `json:"skipError"` // leave out the host or step that has failed, instead of trying it again
+	SkipError bool `json:"skipError"` // skip the host or step that has failed, instead of trying it again
 }
 
 // SettingImpact lists what a change of a setting would affect (contract section 3.2).

@@ -222,7 +222,12 @@ func typeError(wrong *json.UnmarshalTypeError) error {
 		wanted = "an object"
 	}
 
-	return fmt.Errorf("attribute %q cannot be %s: write %s", wrong.Field, found, wanted)
+	// The decoder's path includes the Go names of embedded structs.
+	names := slices.DeleteFunc(strings.Split(wrong.Field, "."), func(name string) bool {
+		return strings.IndexFunc(name, unicode.IsUpper) == 0
+	})
+
+	return fmt.Errorf("attribute %q cannot be %s: write %s", strings.Join(names, "."), found, wanted)
 }
 
 // attributeNames returns the sorted JSON names of the fields of the struct type t.

@@ -131,13 +131,19 @@ func (s systemd) start(ctx context.Context, b *bus, u unit, diff resource.Diff) 
 	}
 
 	started, err := b.unit(ctx, u.id)
-	if started.skipped {
+	switch {
+	case err != nil:
+		return diff, err
+	case started.stopped() && !started.hasRun: // systemd unloads an inactive unit that nothing refers to
+		return diff, fmt.Errorf("%s has exited, or a condition of its unit file is not met: "+
+			"if a condition may skip it, add an [Install] section and enable it", u.id)
+	case started.skipped:
 		diff.Summary = "warning: systemd did not start " + u.id + ", because a condition of its unit file is not met"
-	} else if u.skipped {
+	case u.skipped:
 		diff.Add("running", true, false)
 	}
 
-	return diff, err
+	return diff, nil
 }
 
 // stop stops a unit. If it is being disabled, the triggers that are disabled with it are stopped first, or they would
