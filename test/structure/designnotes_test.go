@@ -140,6 +140,7 @@ func (s nameSet) addFile(file *ast.File) {
 			if node.Recv != nil {
 				s.addPairs(node.Recv, node.Name)
 			}
+
 		case *ast.BasicLit: // a JSON key looks like an identifier
 			if key, ok := strings.CutPrefix(node.Value, "`json:\""); ok {
 				key, _, _ = strings.Cut(key, `"`)
