@@ -134,9 +134,10 @@ func (s systemd) start(ctx context.Context, b *bus, u unit, diff resource.Diff) 
 	switch {
 	case err != nil:
 		return diff, err
-	case started.stopped() && !started.hasRun: // systemd unloads an inactive unit that nothing refers to
-		return diff, fmt.Errorf("%s has exited, or a condition of its unit file is not met: "+
-			"if a condition may skip it, add an [Install] section and enable it", u.id)
+	case started.skipped && !started.wanted && len(started.triggers) == 0:
+		// systemd unloads an inactive unit that nothing refers to, so the next check would take it for stopped.
+		return diff, fmt.Errorf("systemd did not start %s, because a condition of its unit file is not met: "+
+			"if that is intended, add an [Install] section and enable the service", u.id)
 	case started.skipped:
 		diff.Summary = "warning: systemd did not start " + u.id + ", because a condition of its unit file is not met"
 	case u.skipped:
