@@ -196,7 +196,7 @@ func TestEightTabsStayLiveAndSignOutTogether(t *testing.T) {
 	}
 
 	tabs[0].Click("Signed in as")
-	tabs[0].Click("Sign out")
+	tabs[0].SignOut()
 	waitText(tabs[1], "h1", "Sign in")
 }
 

@@ -79,6 +79,17 @@ func (p *Page) AgreeToSignIn() {
 	p.Wait(`!document.querySelector(".sign-in") && document.querySelector("h1")`)
 }
 
+// SignOut clicks the item in the open menu of the account. That also ends the user's sign-in codes, so it waits until
+// no other test is using one.
+func (p *Page) SignOut() {
+	p.t.Helper()
+	p.server.lab.signIn.Lock()
+	defer p.server.lab.signIn.Unlock()
+
+	p.Click("Sign out")
+	p.Wait(`document.querySelector(".sign-in")`)
+}
+
 // Tab opens a page in another tab of the same profile.
 func (p *Page) Tab(path string) *Page {
 	p.t.Helper()

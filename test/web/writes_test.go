@@ -37,7 +37,7 @@ func TestDraftHasOnlyEditedFieldsAndEndsWithSignOut(t *testing.T) {
 	p.Wait(`Object.values(localStorage).includes('{"name":"private"}')`)
 	p.Go("{O}/webhooks")
 	p.Click("Signed in as")
-	p.Click("Sign out")
+	p.SignOut()
 	p.See("Sign in")
 	wantAbsent(t, "the storage", p.Eval("JSON.stringify(localStorage)"), "private")
 }
