@@ -83,11 +83,14 @@ func IsReplacement(update []byte, merged *model.Application) bool {
 
 // Name returns the name of the format of an application's JSON, for a plan or a diff.
 func Name(doc *ordered.Object) string {
-	if BehaviorOf(doc).Literal {
+	switch doc.Get(Key) {
+	case nil, number(0), number(formatComodIT):
 		return "ComodIT"
+	case number(formatMuster):
+		return "Muster"
 	}
 
-	return "Muster"
+	return "unknown"
 }
 
 func number(format int) json.Number { return json.Number(strconv.Itoa(format)) }

@@ -62,10 +62,11 @@ const WORDING = {
 /** Returns the field of a form for one attribute of a resource type. */
 function fieldOf({ list, schema }, key) {
   const attribute = schema.properties[key];
+  const description = attribute.description.replace("`[]`", "emptying it").replaceAll(/`| YAML .*/g, "");
   return {
     ...attribute,
     pretty: sentence(key.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)),
-    description: attribute.description.replaceAll("`", "").replace(/ YAML .*/, ""),
+    description: attribute.type === "array" ? `${description} One per line.` : description,
     required: schema.required.includes(key),
     secret: attribute["x-secret"],
     advanced: !COLUMNS[list].includes(key),

@@ -48,7 +48,8 @@ func leavesOf(t reflect.Type, above []string, readOnly bool) (all []leaf) {
 			all = append(all, leavesOf(f.Type, above, readOnly)...)
 		}
 
-		if name == "" || name == "-" || (name == "version" && f.Type.Kind() == reflect.Int) {
+		isInAPI := name != "" && name != "-" && f.Tag.Get("internal") == ""
+		if !isInAPI || (name == "version" && f.Type.Kind() == reflect.Int) {
 			continue
 		}
 

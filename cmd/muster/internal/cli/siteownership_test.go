@@ -348,7 +348,7 @@ func TestExportedPasswordDiffersOnlyIfItIsRemoved(t *testing.T) {
 	copied.unchanged()
 
 	e.edit("applications/shop.yaml", `, password: "$6$a$b"`, "")
-	e.expect("plan "+e.folder, exitDone, "~ application shop")
+	e.prints("plan "+e.folder, exitDone, "~ application shop")
 }
 
 func TestRevisionShowsAnEmptyListOfGroups(t *testing.T) {
@@ -358,5 +358,5 @@ func TestRevisionShowsAnEmptyListOfGroups(t *testing.T) {
 	e.ok("apply --detach " + e.folder)
 	e.edit("applications/shop.yaml", "shop", "shop, groups: []")
 	e.ok("apply --detach " + e.folder)
-	e.expect("revision diff 2", exitDone, "groups: []")
+	e.prints("revision diff 2", exitDone, "groups: []")
 }
