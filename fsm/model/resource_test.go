@@ -38,3 +38,20 @@ func TestEveryDeclaredAttributeReachesTheTask(t *testing.T) {
 		}
 	}
 }
+
+func TestFilesOfPlatformsRefuseTheFieldsOfApplications(t *testing.T) {
+	t.Parallel()
+	for field, isRefused := range map[string]bool{
+		`"when": false`: true, `"content": ""`: true, `"keepContent": "${keep}"`: true, `"validate": []`: false,
+	} {
+		doc, err := model.Decode[model.Platform]([]byte(`{"name": "p", "files": [{"name": "f", ` + field + `}]}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		err = (&model.PlatformRow{Document: doc}).Check()
+		if isRefused != (err != nil && strings.Contains(err.Error(), "only the files of applications")) {
+			t.Errorf("%s: the error is %v", field, err)
+		}
+	}
+}
