@@ -11,7 +11,7 @@ const (
 	KindExecution Kind = "execution"
 	KindGrant     Kind = "grant"
 
-	// Signed with the agent's key.
+	// Authenticated by the agent's key.
 	KindClaim           Kind = "claim"
 	KindLines           Kind = "lines"
 	KindExecutionResult Kind = "execution-result"

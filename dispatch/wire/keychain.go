@@ -2,7 +2,6 @@ package wire
 
 import (
 	"crypto/ed25519"
-	"encoding/json"
 	"fmt"
 	"slices"
 )
@@ -61,19 +60,16 @@ func OpenFromAgent(data []byte, kind Kind, recorded ed25519.PublicKey, into any)
 
 	// The signature covers the kind too, so that a message cannot be replayed as another kind.
 	text := signed(kind, env.Body)
-	signedBy := func(key ed25519.PublicKey) bool {
-		return len(key) == ed25519.PublicKeySize && ed25519.Verify(key, text, env.Sig)
-	}
 	key := recorded
-	if !signedBy(key) {
+	if !isSigned(key, text, env.Sig) {
 		key = env.Chain.follow(recorded)
-		if key.Equal(recorded) || !signedBy(key) {
+		if key.Equal(recorded) || !isSigned(key, text, env.Sig) {
 			return nil, fmt.Errorf("open %s: %w", kind, ErrSignature)
 		}
 	}
 
-	if err := json.Unmarshal(env.Body, into); err != nil {
-		return nil, fmt.Errorf("open %s: %w: %w", kind, ErrMalformed, err)
+	if err := decodeBody(kind, env.Body, into); err != nil {
+		return nil, err
 	}
 
 	return key, nil

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"crypto/cipher"
 	"crypto/ecdh"
+	"crypto/ed25519"
 	"crypto/hpke"
 	"crypto/rand"
 	"slices"
@@ -19,6 +20,8 @@ const (
 	messageKeyLifetime = 24 * time.Hour
 	// messageKeyInfo separates message keys from other uses of HPKE.
 	messageKeyInfo = "muster-message-key-v1"
+	// endorsementDomain begins the signed bytes of an endorsement.
+	endorsementDomain = "muster-key-exchange-v1\x00"
 	// encapsulatedSize is the size of an encapsulated X25519 key in bytes.
 	encapsulatedSize = 32
 	// encryptedHeaderSize is the size of the encapsulated key and the nonce, which precede the ciphertext.
@@ -31,22 +34,63 @@ const (
 //
 // The sender exports a key from a new HPKE context for the receiver's sealing key (RFC 9180, section 5.3), and encrypts
 // with XChaCha20-Poly1305 and random nonces. Every message starts with the encapsulated key, so the receiver can open
-// it even after a restart, or if earlier messages were lost. Anybody can create such a key, so only the signature
-// inside the message proves who sent it.
+// it even after a restart, or if earlier messages were lost. Anybody can create such a key, so only a signature
+// inside the message proves who sent it. The organization signs each message, and an agent signs only its message key.
 type MessageKeys struct {
 	sending, receiving atomic.Pointer[messageKey]
 }
 
-// messageKey encrypts the messages in one direction. It never changes.
+// messageKey encrypts the messages in one direction. Only its endorsement ever changes.
 type messageKey struct {
 	receiver     []byte // the public sealing key that it is encapsulated for
 	encapsulated []byte
 	aead         cipher.AEAD
 	created      time.Time
+	endorsement  atomic.Pointer[endorsement] // the latest that was made or verified
 }
 
-// encrypt encrypts text for a public sealing key. The same info is required to decrypt it.
-func (m *MessageKeys) encrypt(receiver, info, text []byte) ([]byte, error) {
+// endorsement is an agent's signature of a key exchange, as in SSH (RFC 4253, section 8). Only the agent and the
+// organization know the resulting key, so whatever the organization decrypts with it comes from the agent.
+type endorsement struct {
+	agentKey ed25519.PublicKey // that has made the signature, or that it was verified against
+	sig      []byte
+}
+
+// exchange returns the bytes that an agent signs: its ID, and both public keys of the key exchange.
+func (k *messageKey) exchange(agentID string) []byte {
+	return slices.Concat([]byte(endorsementDomain), k.receiver, k.encapsulated, []byte(agentID))
+}
+
+// endorse returns an agent's signature of the key, which it computes only once.
+func (k *messageKey) endorse(agentID string, key ed25519.PrivateKey) []byte {
+	public := key.Public().(ed25519.PublicKey)
+	known := k.endorsement.Load()
+	if known == nil || !known.agentKey.Equal(public) {
+		known = &endorsement{public, ed25519.Sign(key, k.exchange(agentID))}
+		k.endorsement.Store(known)
+	}
+
+	return known.sig
+}
+
+// isEndorsed reports whether an agent has signed the key with its recorded signing key or a successor. A success is
+// remembered until the recorded key changes.
+func (k *messageKey) isEndorsed(agentID string, recorded ed25519.PublicKey, header sealedHeader) bool {
+	if known := k.endorsement.Load(); known != nil && known.agentKey.Equal(recorded) {
+		return true
+	}
+
+	text := k.exchange(agentID)
+	if !isSigned(recorded, text, header.Sig) && !isSigned(KeyChain(header.Succession).follow(recorded), text, header.Sig) {
+		return false
+	}
+
+	k.endorsement.Store(&endorsement{recorded, header.Sig})
+	return true
+}
+
+// keyFor returns the key for the next message to a public sealing key.
+func (m *MessageKeys) keyFor(receiver []byte) (*messageKey, error) {
 	m = cmp.Or(m, &MessageKeys{})
 	key := m.sending.Load()
 	if key == nil || !bytes.Equal(key.receiver, receiver) || time.Since(key.created) >= messageKeyLifetime {
@@ -58,15 +102,21 @@ func (m *MessageKeys) encrypt(receiver, info, text []byte) ([]byte, error) {
 		m.sending.Store(key)
 	}
 
-	nonce := make([]byte, chacha20poly1305.NonceSizeX)
-	_, _ = rand.Read(nonce) // never fails
-	return key.aead.Seal(slices.Concat(key.encapsulated, nonce), nonce, text, info), nil
+	return key, nil
 }
 
-// decrypt decrypts the result of encrypt, and reports whether it was intact and meant for one of sealingKeys.
-func (m *MessageKeys) decrypt(sealingKeys []*ecdh.PrivateKey, info, encrypted []byte) (text []byte, ok bool) {
+// encrypt encrypts text. The same info is required to decrypt it.
+func (k *messageKey) encrypt(info, text []byte) []byte {
+	nonce := make([]byte, chacha20poly1305.NonceSizeX)
+	_, _ = rand.Read(nonce) // never fails
+	return k.aead.Seal(slices.Concat(k.encapsulated, nonce), nonce, text, info)
+}
+
+// decrypt decrypts the result of encrypt, and returns the key that it has used. That is nil unless the text is intact
+// and meant for one of sealingKeys.
+func (m *MessageKeys) decrypt(sealingKeys []*ecdh.PrivateKey, info, encrypted []byte) (text []byte, used *messageKey) {
 	if len(encrypted) < encryptedHeaderSize {
-		return nil, false
+		return nil, nil
 	}
 
 	m = cmp.Or(m, &MessageKeys{})
@@ -78,7 +128,11 @@ func (m *MessageKeys) decrypt(sealingKeys []*ecdh.PrivateKey, info, encrypted []
 	known := m.receiving.Load()
 	if known != nil && bytes.Equal(known.encapsulated, encapsulated) && slices.ContainsFunc(sealingKeys, known.isFor) {
 		text, err := known.aead.Open(nil, nonce, ciphertext, info)
-		return text, err == nil
+		if err != nil {
+			return nil, nil
+		}
+
+		return text, known
 	}
 
 	for _, sealingKey := range sealingKeys {
@@ -90,11 +144,11 @@ func (m *MessageKeys) decrypt(sealingKeys []*ecdh.PrivateKey, info, encrypted []
 		// The wrong sealing key also yields a message key, so remember only one that has worked.
 		if text, err := key.aead.Open(nil, nonce, ciphertext, info); err == nil {
 			m.receiving.Store(key)
-			return text, true
+			return text, key
 		}
 	}
 
-	return nil, false
+	return nil, nil
 }
 
 func (k *messageKey) isFor(sealingKey *ecdh.PrivateKey) bool {

@@ -112,3 +112,78 @@ func TestKnownMessageKeyOpensNothingAlteredOrUnsigned(t *testing.T) {
 	thief.Key = testKey(9)
 	refuses("with a stolen message key", mustSeal(t, thief, KindOrder, Order{}), ErrSignature)
 }
+
+// encryptAs returns a result in an agent's name, as a broker can make one from public keys.
+func encryptAs(t *testing.T, a Agent, plaintext []byte) []byte {
+	t.Helper()
+	key, err := newMessageKey(a.Organization.Sealing)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	sealed := key.encrypt(address{KindResult, a.id(), fromAgent}.info(), plaintext)
+	data, _ := envelope{Version: Version, Kind: KindResult, Key: a.id(), Sealed: sealed}.encode()
+	return data
+}
+
+func TestOnlyTheAgentCanSendInItsName(t *testing.T) {
+	o, a := testPair(1, 0)
+	good := mustSeal(t, a, KindResult, Result{})
+	env, _ := parse(good)
+	plaintext, _ := o.MessageKeys.decrypt(o.SealingKeys, address{KindResult, a.id(), fromAgent}.info(), env.Sealed)
+
+	_, neighbor := testPair(2, 0)
+	ofNeighbor := mustSeal(t, neighbor, KindResult, Result{})
+	neighbor.ID = a.id()
+	relabeled := altered(t, mustSeal(t, a, KindAlert, Result{}), func(e *envelope) { e.Kind = KindResult })
+	for name, c := range map[string]struct {
+		data []byte
+		want error
+	}{
+		"with an unsigned key":              {encryptAs(t, a, []byte("{}\n{}")), ErrSignature},
+		"with the signature of another key": {encryptAs(t, a, plaintext), ErrSignature},
+		"with another agent's signature":    {mustSeal(t, neighbor, KindResult, Result{}), ErrSignature},
+		"of another agent":                  {ofNeighbor, ErrSealed},
+		"labeled as another kind":           {relabeled, ErrSealed},
+		"reflected":                         {mustSeal(t, o, KindResult, Result{}), ErrSealed},
+		"altered":                           {altered(t, good, func(e *envelope) { e.Sealed[70] ^= 1 }), ErrSealed},
+	} {
+		if err := o.Open(good, KindResult, &Result{}); err != nil {
+			t.Fatal(err)
+		}
+
+		for range 2 { // the second attempt finds its key in the cache
+			if err := o.Open(c.data, KindResult, &Result{}); !errors.Is(err, c.want) {
+				t.Errorf("a message %s: %v, want %v", name, err, c.want)
+			}
+		}
+	}
+}
+
+func TestEndorsementIsReusedUntilTheAgentsKeyIsReplaced(t *testing.T) {
+	o, a := testPair(1, 0)
+	o.AgentID = a.id()
+	a.ID = a.id()
+	send := func() [2]*endorsement {
+		t.Helper()
+		if err := o.Open(mustSeal(t, a, KindResult, Result{}), KindResult, &Result{}); err != nil {
+			t.Fatal(err)
+		}
+
+		return [2]*endorsement{
+			a.MessageKeys.sending.Load().endorsement.Load(), o.MessageKeys.receiving.Load().endorsement.Load(),
+		}
+	}
+
+	if first := send(); send() != first {
+		t.Error("the second message needed a signature")
+	}
+
+	o.AgentKey = pubOf(testKey(7))
+	if err := o.Open(mustSeal(t, a, KindResult, Result{}), KindResult, &Result{}); !errors.Is(err, ErrSignature) {
+		t.Errorf("a message from the holder of the replaced key: %v", err)
+	}
+
+	a.Key = testKey(7)
+	send()
+}

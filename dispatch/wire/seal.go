@@ -5,7 +5,6 @@ import (
 	"crypto/ecdh"
 	"crypto/ed25519"
 	"encoding/json"
-	"errors"
 	"fmt"
 )
 
@@ -62,7 +61,7 @@ type Orchestrator struct {
 	MessageKeys     *MessageKeys // for this agent; may be nil
 }
 
-// Agent seals (signs and encrypts) an agent's messages, and opens the messages from its organization.
+// Agent seals (authenticates and encrypts) an agent's messages, and opens the messages from its organization.
 type Agent struct {
 	ID           string   // if empty, it is derived from Key
 	Chain        KeyChain // leads to Key
@@ -80,11 +79,11 @@ const (
 
 // sealedHeader is the first line of the plaintext of a sealed envelope. The body follows it.
 type sealedHeader struct {
-	Sig        []byte `json:"sig"`
+	Sig        []byte `json:"sig"`                  // from an agent: its endorsement
 	Succession []byte `json:"succession,omitempty"` // from an agent: its KeyChain
 }
 
-// address is the context that both the signature and the encryption of a message cover. It prevents a receiver from
+// address is the context that the encryption and the organization's signature cover. It prevents a receiver from
 // passing the message on to another agent, and anybody from sending it back or changing its kind.
 type address struct {
 	kind             Kind
@@ -102,24 +101,26 @@ func SignSuccession(earlier ed25519.PrivateKey, keys OrganizationKeys) ([]byte, 
 
 // Seal signs body and encrypts it for the agent. It fails if a key is invalid, or if the envelope exceeds MaxSize.
 func (o Orchestrator) Seal(kind Kind, body any) ([]byte, error) {
-	return o.MessageKeys.seal(address{kind, o.id(), toAgent}, o.Key, o.AgentSealingKey, o.Succession, body)
+	at := address{kind, o.id(), toAgent}
+	return o.MessageKeys.seal(at, o.AgentSealingKey, body, func(_ *messageKey, encoded []byte) sealedHeader {
+		return sealedHeader{Sig: ed25519.Sign(o.Key, append(at.info(), encoded...)), Succession: o.Succession}
+	})
 }
 
 // Open decrypts and verifies a message of the agent, and decodes its body. Errors wrap ErrMalformed, ErrVersion,
 // ErrKind, ErrSealed or ErrSignature.
 func (o Orchestrator) Open(data []byte, kind Kind, into any) error {
 	at := address{kind, o.id(), fromAgent}
-	header, body, err := o.MessageKeys.unseal(data, at, o.SealingKeys)
+	message, err := o.MessageKeys.unseal(data, at, o.SealingKeys)
 	if err != nil {
 		return err
 	}
 
-	err = decodeSigned(at, o.AgentKey, header.Sig, body, into)
-	if errors.Is(err, ErrSignature) && header.Succession != nil {
-		err = decodeSigned(at, KeyChain(header.Succession).follow(o.AgentKey), header.Sig, body, into)
+	if !message.key.isEndorsed(at.agent, o.AgentKey, message.sealedHeader) {
+		return fmt.Errorf("open %s: %w", kind, ErrSignature)
 	}
 
-	return err
+	return decodeBody(kind, message.body, into)
 }
 
 func (o Orchestrator) id() string {
@@ -130,9 +131,12 @@ func (o Orchestrator) id() string {
 	return AgentID(o.AgentKey)
 }
 
-// Seal signs body and encrypts it for the organization. It fails like Orchestrator.Seal.
+// Seal encrypts body for the organization, with a key that the agent has signed. It fails like Orchestrator.Seal.
 func (a Agent) Seal(kind Kind, body any) ([]byte, error) {
-	return a.MessageKeys.seal(address{kind, a.id(), fromAgent}, a.Key, a.Organization.Sealing, a.Chain, body)
+	at := address{kind, a.id(), fromAgent}
+	return a.MessageKeys.seal(at, a.Organization.Sealing, body, func(key *messageKey, _ []byte) sealedHeader {
+		return sealedHeader{Sig: key.endorse(at.agent, a.Key), Succession: a.Chain}
+	})
 }
 
 // Open decrypts and verifies a message from the organization, and decodes its body. It returns the keys that the agent
@@ -141,7 +145,7 @@ func (a Agent) Seal(kind Kind, body any) ([]byte, error) {
 func (a Agent) Open(data []byte, kind Kind, into any) (OrganizationKeys, error) {
 	at := address{kind, a.id(), toAgent}
 	keys := a.Organization
-	header, body, err := a.MessageKeys.unseal(data, at, a.SealingKeys)
+	message, err := a.MessageKeys.unseal(data, at, a.SealingKeys)
 	if err != nil {
 		return keys, err
 	}
@@ -149,12 +153,16 @@ func (a Agent) Open(data []byte, kind Kind, into any) (OrganizationKeys, error) 
 	// A succession that does not verify may be one that the agent has followed already. The signature of the message
 	// decides.
 	var next OrganizationKeys
-	if header.Succession != nil && Open(header.Succession, kindSuccession, keys.Signing, &next) == nil &&
+	if message.Succession != nil && Open(message.Succession, kindSuccession, keys.Signing, &next) == nil &&
 		next.Generation >= keys.Generation {
 		keys = next
 	}
 
-	if err := decodeSigned(at, keys.Signing, header.Sig, body, into); err != nil {
+	if !isSigned(keys.Signing, append(at.info(), message.body...), message.Sig) {
+		return a.Organization, fmt.Errorf("open %s: %w", kind, ErrSignature)
+	}
+
+	if err := decodeBody(kind, message.body, into); err != nil {
 		return a.Organization, err
 	}
 
@@ -169,66 +177,59 @@ func (a Agent) id() string {
 	return AgentID(a.Key.Public().(ed25519.PublicKey))
 }
 
-func (m *MessageKeys) seal(at address, key ed25519.PrivateKey, receiver, succession []byte, body any) ([]byte, error) {
+// seal encodes body, and encrypts it together with the header that sign returns.
+func (m *MessageKeys) seal(
+	at address, receiver []byte, body any, sign func(key *messageKey, encoded []byte) sealedHeader,
+) ([]byte, error) {
 	raw, err := json.Marshal(body)
 	if err != nil {
 		return nil, fmt.Errorf("seal %s: %w", at.kind, err)
 	}
 
-	header, err := json.Marshal(sealedHeader{Sig: ed25519.Sign(key, append(at.info(), raw...)), Succession: succession})
+	key, err := m.keyFor(receiver)
 	if err != nil {
 		return nil, fmt.Errorf("seal %s: %w", at.kind, err)
 	}
 
-	encrypted, err := m.encrypt(receiver, at.info(), append(append(header, '\n'), raw...))
+	header, err := json.Marshal(sign(key, raw))
 	if err != nil {
 		return nil, fmt.Errorf("seal %s: %w", at.kind, err)
 	}
 
+	encrypted := key.encrypt(at.info(), append(append(header, '\n'), raw...))
 	return envelope{Version: Version, Kind: at.kind, Key: at.agent, Sealed: encrypted}.encode()
 }
 
-// unseal decrypts a message between an agent and the cluster, and returns its signature header and its body. addr
-// holds the expected kind, agent and direction, and decryption fails if the sender used others. It tries each of keys,
-// because several are valid during a key rotation. It refuses unencrypted messages, and the error wraps ErrSealed if no
-// key fits. The caller must verify the signature.
-func (m *MessageKeys) unseal(
-	data []byte, addr address, keys []*ecdh.PrivateKey,
-) (header sealedHeader, body []byte, err error) {
+// unsealed is a message that has been decrypted, but whose sender is not verified yet.
+type unsealed struct {
+	sealedHeader
+	body []byte
+	key  *messageKey
+}
+
+// unseal decrypts a message between an agent and the cluster. addr holds the expected kind, agent and direction, and
+// decryption fails if the sender used others. It tries each of keys, because several are valid during a key rotation.
+// It refuses unencrypted messages, and the error wraps ErrSealed if no key fits.
+func (m *MessageKeys) unseal(data []byte, addr address, keys []*ecdh.PrivateKey) (*unsealed, error) {
 	env, err := parse(data)
 	switch {
 	case err != nil:
-		return header, nil, fmt.Errorf("open %s: %w", addr.kind, err)
+		return nil, fmt.Errorf("open %s: %w", addr.kind, err)
 	case env.Kind != addr.kind:
-		return header, nil, fmt.Errorf("open %s: %w: %.32q", addr.kind, ErrKind, env.Kind)
+		return nil, fmt.Errorf("open %s: %w: %.32q", addr.kind, ErrKind, env.Kind)
 	case env.Sealed == nil:
-		return header, nil, fmt.Errorf("open %s: %w: it was sent in the clear", addr.kind, ErrSealed)
+		return nil, fmt.Errorf("open %s: %w: it was sent in the clear", addr.kind, ErrSealed)
 	}
 
-	text, ok := m.decrypt(keys, addr.info(), env.Sealed)
-	if !ok {
-		return header, nil, fmt.Errorf("open %s: %w", addr.kind, ErrSealed)
+	text, key := m.decrypt(keys, addr.info(), env.Sealed)
+	if key == nil {
+		return nil, fmt.Errorf("open %s: %w", addr.kind, ErrSealed)
 	}
 
 	// The plaintext is a line of JSON with the signature, followed by the body.
 	line, body, _ := bytes.Cut(text, []byte("\n"))
-	if err := json.Unmarshal(line, &header); err != nil {
-		return header, nil, fmt.Errorf("open %s: %w: %w", addr.kind, ErrMalformed, err)
-	}
-
-	return header, body, nil
-}
-
-func decodeSigned(at address, key ed25519.PublicKey, sig, body []byte, into any) error {
-	if len(key) != ed25519.PublicKeySize || !ed25519.Verify(key, append(at.info(), body...), sig) {
-		return fmt.Errorf("open %s: %w", at.kind, ErrSignature)
-	}
-
-	if err := json.Unmarshal(body, into); err != nil {
-		return fmt.Errorf("open %s: %w: %w", at.kind, ErrMalformed, err)
-	}
-
-	return nil
+	message := &unsealed{body: body, key: key}
+	return message, decodeBody(addr.kind, line, &message.sealedHeader)
 }
 
 // CheckSealingKey returns an error that wraps ErrMalformed if nothing can be encrypted for a public key.

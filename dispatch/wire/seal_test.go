@@ -116,12 +116,13 @@ func TestAgentRefusesWhatTheOrganizationHasNotSealedForIt(t *testing.T) {
 	passOn := func(receiver Agent, data []byte, kind Kind) []byte {
 		env, _ := parse(data)
 		info := address{env.Kind, receiver.id(), toAgent}.info()
-		text, ok := receiver.MessageKeys.decrypt(receiver.SealingKeys, info, env.Sealed)
-		if !ok {
+		text, key := receiver.MessageKeys.decrypt(receiver.SealingKeys, info, env.Sealed)
+		if key == nil {
 			t.Fatal("the receiver cannot decrypt its message")
 		}
 
-		env.Sealed, _ = receiver.MessageKeys.encrypt(o.AgentSealingKey, address{kind, a.id(), toAgent}.info(), text)
+		key, _ = newMessageKey(o.AgentSealingKey)
+		env.Sealed = key.encrypt(address{kind, a.id(), toAgent}.info(), text)
 		env.Kind = kind
 		data, _ = env.encode()
 		return data
@@ -192,7 +193,13 @@ func FuzzOpenSealed(f *testing.F) {
 	f.Add(append(header, "\n{}"...))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		_, _ = a.Open(data, KindOrder, &Order{})
-		sealed, _ := o.MessageKeys.encrypt(o.AgentSealingKey, address{KindOrder, a.id(), toAgent}.info(), data)
+		_ = o.Open(data, KindResult, &Result{})
+		if err := o.Open(encryptAs(t, a, data), KindResult, &Result{}); err == nil {
+			t.Error("a message was opened although the agent has not signed its key")
+		}
+
+		key, _ := o.MessageKeys.keyFor(o.AgentSealingKey)
+		sealed := key.encrypt(address{KindOrder, a.id(), toAgent}.info(), data)
 		data, _ = envelope{Version: Version, Kind: KindOrder, Sealed: sealed}.encode()
 		if keys, err := a.Open(data, KindOrder, &Order{}); err == nil || !keys.Equal(a.Organization) {
 			t.Errorf("an unsigned message was opened, or changed the keys: %v", err)

@@ -129,6 +129,14 @@ func Open(data []byte, kind Kind, pub ed25519.PublicKey, into any) error {
 		return err
 	}
 
+	return decodeBody(kind, body, into)
+}
+
+func isSigned(key ed25519.PublicKey, text, sig []byte) bool {
+	return len(key) == ed25519.PublicKeySize && ed25519.Verify(key, text, sig)
+}
+
+func decodeBody(kind Kind, body []byte, into any) error {
 	if err := json.Unmarshal(body, into); err != nil {
 		return fmt.Errorf("open %s: %w: %w", kind, ErrMalformed, err)
 	}

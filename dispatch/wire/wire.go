@@ -1,8 +1,8 @@
 // Package wire defines the messages between the orchestrator and the agents.
 //
-// All messages are versioned and signed. They are also encrypted, except for logins, enrollment requests, introductions
-// and heartbeats. The format is the same on the embedded hub and on RabbitMQ. Agents import this package, so it must
-// not import any server code.
+// All messages are versioned and authenticated. They are also encrypted, except for logins, enrollment requests,
+// introductions and heartbeats. The format is the same on the embedded hub and on RabbitMQ. Agents import this package,
+// so it must not import any server code.
 package wire
 
 import (
@@ -32,7 +32,7 @@ const (
 	kindSuccession   Kind = "succession" // only within an encrypted message
 	KindIntroduction Kind = "introduction"
 
-	// Signed with the agent's key.
+	// Authenticated by the agent's key.
 	KindResult    Kind = "result"
 	KindFetch     Kind = "fetch"
 	KindAlert     Kind = "alert"
