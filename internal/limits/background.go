@@ -14,15 +14,14 @@ var ErrPending = errors.New("earlier work of this party goes on in the backgroun
 const (
 	foregroundFor = 200 * time.Millisecond // how long Do waits for new work
 	pendingFor    = 10 * time.Millisecond  // and for earlier work, so that no loop spins
-	maxBackground = 8                      // works at once; each may be a rendering with its memory
 )
 
-// Background keeps one slow organization from stalling a loop over all organizations. The zero value is ready to use.
-// Only one goroutine may use it.
+// Background keeps slow organizations from stalling a loop over all organizations. Each has at most one piece of work
+// in the background, and at most one is added every foregroundFor. The zero value is ready to use. Only one
+// goroutine may use it.
 type Background struct {
 	wg      sync.WaitGroup
 	results map[string]chan error // of the work that Do has not waited for, by party
-	slots   chan struct{}
 }
 
 // Do runs work on behalf of a party, such as an organization, and returns its error. If work takes longer than
@@ -38,7 +37,6 @@ func (b *Background) Do(party string, work func() error) error {
 
 	if b.results == nil {
 		b.results = map[string]chan error{}
-		b.slots = make(chan struct{}, maxBackground)
 	}
 
 	if result := b.results[party]; result != nil {
@@ -55,13 +53,7 @@ func (b *Background) Do(party string, work func() error) error {
 	}
 
 	result := make(chan error, 1)
-
-	// This blocks while maxBackground calls of work are running.
-	b.slots <- struct{}{}
-	b.wg.Go(func() {
-		defer func() { <-b.slots }()
-		result <- work()
-	})
+	b.wg.Go(func() { result <- work() })
 
 	select {
 	case err := <-result:

@@ -2,9 +2,11 @@ package limits_test
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/muster-hq/muster/internal/limits"
 )
@@ -33,5 +35,23 @@ func TestSlowWorkGoesOnInTheBackgroundAndItsErrorIsReturnedLater(t *testing.T) {
 		b.Wait()
 		expect("slow", count, io.EOF, 1)
 		expect("slow", count, nil, 2)
+	})
+}
+
+func TestManyStalledPartiesDoNotKeepAnotherFromWorking(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var background limits.Background
+		stalled := make(chan error)
+		defer close(stalled)
+		for party := range 20 {
+			if err := background.Do(fmt.Sprint(party), func() error { return <-stalled }); !errors.Is(err, limits.ErrPending) {
+				t.Fatal(err)
+			}
+		}
+
+		start := time.Now()
+		if err := background.Do("other", func() error { return nil }); err != nil || time.Since(start) > 0 {
+			t.Errorf("after %s: %v", time.Since(start), err)
+		}
 	})
 }

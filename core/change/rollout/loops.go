@@ -3,6 +3,7 @@ package rollout
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -10,9 +11,13 @@ import (
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
-// maxConcurrentSteps is how many organizations can take a step at the same time. Each step may render templates, which
-// takes memory.
-const maxConcurrentSteps = 8
+const (
+	// maxConcurrentSteps is how many organizations can take a step at the same time. Each step may render templates, which
+	// takes memory.
+	maxConcurrentSteps = 8
+	// maxSlotTime is how long a step counts toward that limit, so that slow organizations can't hold up the others.
+	maxSlotTime = 250 * time.Millisecond
+)
 
 // The pause after an idle step while a deferred plan runs is a multiple of that step's duration, up to a limit.
 const (
@@ -77,10 +82,13 @@ func (l organizationLoops) start(ctx context.Context, orgID string, previous *or
 			return 0, untilStopped.Err()
 		}
 
+		release := sync.OnceFunc(func() { <-l.slots })
+		defer time.AfterFunc(maxSlotTime, release).Stop()
+
 		// Stopping doesn't cancel a step. The organization may have new work by now, and the next loop must know the
 		// outcome of every commit for it.
 		idle, pause, err := l.step(ctx, orgID, ws)
-		<-l.slots
+		release()
 		sleep.For(untilStopped, pause)
 		return idle, err
 	}

@@ -125,17 +125,36 @@ func TestRestartedLoopWaitsForTheLastStepOfItsOrganization(t *testing.T) {
 	})
 }
 
-func TestEightOrganizationsTakeAStepAtOnce(t *testing.T) {
+func TestEightStalledOrganizationsDoNotDelayANinth(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := coretest.New(t)
 		store := runStalled(t, w)
-		for i := range 10 {
+		for i := range 8 {
 			setBusy(addOrganization(w, fmt.Sprintf("org%d", i)), true)
 		}
 
 		store.expectBegun(t, 8)
-		store.releaseOne()
+		w.Do(func(tx *state.Tx) error {
+			return state.Put(tx, &model.RolloutRow{OrgID: w.Org, ID: "1", Active: true, Unlisted: 1})
+		})
+		synctest.Wait()
 		store.expectBegun(t, 9)
+	})
+}
+
+func TestOnlyEightStepsStartTogether(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := coretest.New(t)
+		for i := range 10 {
+			setBusy(addOrganization(w, fmt.Sprintf("org%d", i)), true)
+		}
+
+		store := runStalled(t, w)
+		synctest.Wait()
+		store.expectBegun(t, 8)
+		store.releaseOne()
+		store.expectBegun(t, 10)
 	})
 }
