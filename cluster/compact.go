@@ -15,11 +15,15 @@ const (
 	// minTrailingLogs is the minimum number of entries kept after a snapshot, for followers that are slightly behind.
 	minTrailingLogs = 256
 	sendingFactor   = 4 // see sendingLimit
+	// maxReplayTime is how long a node may spend applying entries before it takes a snapshot.
+	maxReplayTime = 5 * time.Second
+	// replayPauseFactor is the minimum time between such snapshots, as a multiple of the last one's duration.
+	replayPauseFactor = 20
 )
 
 // isSnapshotDue reports whether to take a snapshot, given the bytes by which the log has grown since the last one.
 // Raft's own threshold counts entries, which is a poor measure when they range from 100 bytes to 768 KiB.
-func (n *Node) isSnapshotDue(grown int64) bool {
+func (n *Node) isSnapshotDue(grown int64, lastDuration time.Duration) bool {
 	// Replace a stream with a checkpoint right away. Loading a stream at the next start would rewrite every row.
 	if n.disk.Snapshots.NewestIsStream() {
 		return true
@@ -37,7 +41,29 @@ func (n *Node) isSnapshotDue(grown int64) bool {
 		return true
 	}
 
+	// Applying seems slow on an overloaded node, and one snapshot after another would make that worse.
+	if n.machine.replayTime.Load() >= int64(maxReplayTime) && time.Since(written) > replayPauseFactor*lastDuration {
+		return true
+	}
+
 	return uint64(grown) >= n.cfg.Timing.SnapshotBytes
+}
+
+// snapshotBeforeStop takes a snapshot, unless the next start would be fast anyway. It waits for that until ctx ends.
+func (n *Node) snapshotBeforeStop(ctx context.Context) {
+	if n.Err() != nil || n.machine.replayTime.Load() < int64(maxReplayTime/10) {
+		return
+	}
+
+	ctx, done := context.WithCancel(ctx)
+	n.spawn(func() {
+		defer done()
+		if err := n.waitForRaft(n.raft.Snapshot().Error); err != nil {
+			n.log.Warn("no snapshot was taken, so the next start replays the log", "error", err)
+		}
+	})
+
+	<-ctx.Done()
 }
 
 // sendingLimit returns how many bytes the log may grow by while a follower is receiving a snapshot. If the log were
@@ -60,9 +86,10 @@ func (n *Node) compact(ctx context.Context) {
 		n.log.Debug("the size of the log is not known", "error", err)
 	}
 
+	var elapsed time.Duration // of the last snapshot
 	for sleep.For(ctx, compactCheck) {
 		bytes, entries := n.disk.Growth()
-		if !n.isSnapshotDue(bytes) {
+		if !n.isSnapshotDue(bytes, elapsed) {
 			continue
 		}
 
@@ -80,7 +107,8 @@ func (n *Node) compact(ctx context.Context) {
 
 		// Subtract only what was measured above, so that entries written in the meantime count toward the next snapshot.
 		n.disk.Compacted(bytes, entries)
-		n.log.Info("took a snapshot", "log_bytes", bytes, "log_entries", entries, "took", time.Since(start))
+		elapsed = time.Since(start)
+		n.log.Info("took a snapshot", "log_bytes", bytes, "log_entries", entries, "took", elapsed)
 	}
 }
 

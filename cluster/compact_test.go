@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -65,4 +66,29 @@ func TestSnapshotsAreTakenByLogSize(t *testing.T) {
 	}
 
 	poll.Until(t, "another snapshot", func() bool { return snapshotIndex(t, c.DataDir(0)) > first })
+}
+
+func TestSnapshotsAreTakenByReplayTime(t *testing.T) {
+	t.Parallel()
+	c := clustertest.New(t, 1)
+	cluster.SetReplayTime(c.Node(0), 5*time.Second)
+	poll.Until(t, "a snapshot", func() bool { return snapshotIndex(t, c.DataDir(0)) > 0 })
+}
+
+func TestCleanStopLeavesNothingToReplay(t *testing.T) {
+	t.Parallel()
+	c := clustertest.New(t, 1)
+	index, err := c.Node(0).UpdateIndex(t.Context(), put("last", 1))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	cluster.SetReplayTime(c.Node(0), time.Second)
+	if err := c.Node(0).Shutdown(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	if got := snapshotIndex(t, c.DataDir(0)); got < index {
+		t.Errorf("the snapshot ends at entry %d, before the last write at %d", got, index)
+	}
 }

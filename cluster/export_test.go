@@ -207,3 +207,6 @@ func Forget(dir string) error {
 
 // GossipAddr returns the gossip address that other nodes use, "" without gossip.
 func (n *Node) GossipAddr() string { return n.self.Gossip }
+
+// SetReplayTime sets how long a node has spent applying entries since its last snapshot.
+func SetReplayTime(n *Node, d time.Duration) { n.machine.replayTime.Store(int64(d)) }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -56,10 +57,22 @@ type machine struct {
 	interrupted func() error // returns an error if the start is to end
 	verify      bool         // a checkpoint is read completely before it is loaded
 	loadErr     error        // why snapshots could not be loaded at the start, which raft only logs
+	replayTime  atomic.Int64 // nanoseconds spent on the entries after the last snapshot, which a start would spend again
+}
+
+// ApplyBatch implements raft.BatchingFSM.
+func (m *machine) ApplyBatch(logs []*raft.Log) []any {
+	start := time.Now()
+	responses := m.FSM.ApplyBatch(logs)
+	m.replayTime.Add(int64(time.Since(start)))
+	return responses
 }
 
 // Snapshot returns a checkpoint of the state. Its cost depends only on the rows that are in memory.
-func (m *machine) Snapshot() (raft.FSMSnapshot, error) { return m.Checkpoint() }
+func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
+	m.replayTime.Store(0)
+	return m.Checkpoint()
+}
 
 // Restore loads a snapshot. Raft calls it at startup, trying snapshots from newest to oldest, and later when the node
 // receives or restores one. At startup, it stops early if the start is canceled, verifies a checkpoint first if

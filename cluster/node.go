@@ -49,6 +49,7 @@ type Node struct {
 	store     *state.Store
 	transfers transfers
 	raft      *raft.Raft
+	machine   *machine
 	mux       *transport.Mux
 	transport *transport.RaftTransport
 	rpc       *rpc
@@ -417,6 +418,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 
 	n.store = store
 	machine := &machine{FSM: inner, interrupted: ctx.Err}
+	n.machine = machine
 	verifyMarker := filepath.Join(n.cfg.DataDir, verifyFile)
 	if _, err := os.Stat(verifyMarker); err == nil {
 		n.log.Warn("verifying all rows, since this node has stopped because of them")
@@ -525,8 +527,8 @@ func (n *Node) HandOver(ctx context.Context) error {
 	return n.handOver(ctx, "")
 }
 
-// Shutdown transfers the leadership if that succeeds within ctx, stops the node and its duties, and closes its
-// files.
+// Shutdown transfers the leadership and takes a snapshot, as far as that succeeds within ctx. It then stops the node
+// and its duties, and closes its files.
 func (n *Node) Shutdown(ctx context.Context) error { return n.ShutdownWith(ctx, func() {}) }
 
 // ShutdownWith is like Shutdown, but calls stopReaders before it closes the files. Views cannot read rows on disk
@@ -536,6 +538,7 @@ func (n *Node) ShutdownWith(ctx context.Context, stopReaders func()) error {
 		n.log.Warn("leadership was not handed over before stopping", "error", err)
 	}
 
+	n.snapshotBeforeStop(ctx)
 	if n.gossip != nil {
 		_ = n.gossip.Close(500 * time.Millisecond)
 	}
