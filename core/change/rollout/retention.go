@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -36,6 +37,9 @@ const (
 //
 // The zero value is ready to use. A Cleaner is for one term of leadership, and is not safe for concurrent use.
 type Cleaner struct {
+	// RolloutAge is how long finished rollouts are kept, if that is less than the usual 90 days. Revisions stay anyway.
+	RolloutAge time.Duration
+
 	at        state.Position       // position of the state at the last call
 	due       map[string]time.Time // by organization: when the next rollout or revision expires
 	trimmed   map[string]time.Time // by organization: when revisions were last deleted because of its quota
@@ -77,7 +81,7 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store delivery.Store) (deleted 
 
 		if isDue || hasChanged || keep < maxRollouts {
 			var n int
-			n, orgDue, err = deleteOldOf(ctx, store, view, orgID, keep)
+			n, orgDue, err = c.deleteOldOf(ctx, store, view, orgID, keep)
 			deleted += n
 			if err != nil {
 				return deleted, 0, err
@@ -92,8 +96,10 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store delivery.Store) (deleted 
 	c.at = view.Position()
 	c.due = due
 	c.stored = stored
-	return deleted, cleanInterval, nil
+	return deleted, min(cleanInterval, c.rolloutAge()/10), nil
 }
+
+func (c *Cleaner) rolloutAge() time.Duration { return min(cmp.Or(c.RolloutAge, maxAge), maxAge) }
 
 // hasRoom reports whether an organization that stores size bytes has a tenth of its byte quota left. It reads nothing
 // if that was so at the last call, and neither the size nor the quota has changed.
@@ -129,14 +135,14 @@ func (c *Cleaner) trimmedLimit(view *state.View, orgID string) int {
 // deleteOldOf applies the retention limits to one organization. It deletes old revisions, staged runs and rollouts.
 // It returns the number of deleted rollouts, and the time at which something else will be due for deletion, or the zero
 // time.
-func deleteOldOf(
+func (c *Cleaner) deleteOldOf(
 	ctx context.Context, store delivery.Store, view *state.View, orgID string, maxRevisions int,
 ) (deleted int, due time.Time, err error) {
 	if due, err = deleteOldStagedRuns(ctx, store, view, orgID); err != nil {
 		return 0, due, err
 	}
 
-	limits := retention{view: view, due: due}
+	limits := retention{view: view, age: c.rolloutAge(), due: due}
 	if err := deleteOldRevisions(ctx, store, &limits, orgID, maxRevisions); err != nil {
 		return 0, due, err
 	}
@@ -171,8 +177,9 @@ func deleteOldOf(
 // they see, so each must be called once for each rollout, newest first.
 type retention struct {
 	view            *state.View
-	rollouts, hosts int       // counted so far
-	due             time.Time // when the organization must be checked again, or zero
+	age             time.Duration // at which a rollout expires
+	rollouts, hosts int           // counted so far
+	due             time.Time     // when the organization must be checked again, or zero
 }
 
 func (r *retention) checkAgainAt(t time.Time) {
@@ -184,12 +191,12 @@ func (r *retention) checkAgainAt(t time.Time) {
 // isExpired reports whether a rollout is too old, or whether newer rollouts have used up the limits.
 func (r *retention) isExpired(ro *model.RolloutRow) bool {
 	r.rollouts++
-	if r.rollouts > maxRollouts || r.hosts >= maxHostRows || r.view.Now().Sub(ro.Created) >= maxAge {
+	if r.rollouts > maxRollouts || r.hosts >= maxHostRows || r.view.Now().Sub(ro.Created) >= r.age {
 		return true
 	}
 
 	r.hosts += len(state.Keys[model.RolloutHostRow](r.view, model.ObjectsOf(ro.Key())))
-	r.checkAgainAt(ro.Created.Add(maxAge))
+	r.checkAgainAt(ro.Created.Add(r.age))
 	if isPlanning(r.view, ro) { // it will have more hosts
 		r.checkAgainAt(r.view.Now())
 	}

@@ -253,8 +253,9 @@ func (c *config) defineDuties(s *settings) {
 		"private networks that webhooks may call, like 10.1.0.0/16,192.168.7.20 (default: none, public addresses only)")
 	s.duration(&c.Changes.Expiry, "change-expiry", 7*day, time.Minute, 0,
 		"how long an action or a change that was sent waits for a disconnected agent (1m or more)")
-	s.duration(&c.Changes.Age, "change-age", 90*day, day, 0,
-		"how long processed changes are kept (24h or more); the last 20 of each host are always kept")
+	s.duration(&c.Changes.Age, "change-age", 90*day, 5*time.Minute, 0,
+		"how long processed changes are kept (5m or more), and finished rollouts up to 90 days; "+
+			"the last 20 changes of each host are always kept")
 	s.number(&c.Changes.Max, "change-most", 1000, 20, 0, "how many processed changes are kept per host (20 or more)")
 	s.check(func() error {
 		_, err := c.webhookNetworks()

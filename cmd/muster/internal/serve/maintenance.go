@@ -16,8 +16,8 @@ import (
 
 // How often changes are checked for expiry, and old ones deleted.
 const (
-	expireInterval     = 30 * time.Second
-	expiriesPerCleanup = 120 // times expireInterval
+	expireInterval  = 30 * time.Second
+	cleanupInterval = time.Hour
 )
 
 // cleanChanges is the leader's background task that cleans up changes. It frequently expires changes whose agents have
@@ -25,7 +25,8 @@ const (
 // ends or an error occurs.
 func (d *duties) cleanChanges(ctx context.Context, lead *cluster.Lead) error {
 	cleaner := delivery.NewChangeCleaner(lead, d.cfg.Changes, nil)
-	for round := 0; ; round++ {
+	var lastCleanup time.Time
+	for {
 		expired, err := cleaner.Expire(ctx)
 		if err != nil {
 			return err
@@ -35,7 +36,8 @@ func (d *duties) cleanChanges(ctx context.Context, lead *cluster.Lead) error {
 			d.log.Warn("changes expired: the agents of their hosts are away", "number", expired)
 		}
 
-		if round%expiriesPerCleanup == 0 {
+		if time.Since(lastCleanup) >= min(cleanupInterval, d.cfg.Changes.Age/10) {
+			lastCleanup = time.Now()
 			dropped, err := cleaner.DeleteOld(ctx)
 			if err != nil {
 				return err
@@ -67,7 +69,8 @@ func delayed(duty cluster.Duty) cluster.Duty {
 }
 
 func (d *duties) cleanRollouts(ctx context.Context, lead *cluster.Lead) error {
-	return d.repeat(new(rollout.Cleaner).DeleteOld, "deleted old rollouts")(ctx, lead)
+	cleaner := &rollout.Cleaner{RolloutAge: d.cfg.Changes.Age}
+	return d.repeat(cleaner.DeleteOld, "deleted old rollouts")(ctx, lead)
 }
 
 // webhooks delivers events to webhooks and notices to notification channels.

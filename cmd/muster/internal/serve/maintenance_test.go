@@ -14,7 +14,7 @@ func TestChangesConfig(t *testing.T) {
 		t.Errorf("%+v, %v", c.Changes, err)
 	}
 
-	for _, bad := range [][2]string{{"--change-expiry", "1s"}, {"--change-age", "1h"}, {"--change-most", "5"}} {
+	for _, bad := range [][2]string{{"--change-expiry", "1s"}, {"--change-age", "1m"}, {"--change-most", "5"}} {
 		if _, err := loaded(t, "name: n1\n", bad[0], bad[1]); err == nil || !strings.Contains(err.Error(), bad[0]) {
 			t.Errorf("%v: %v", bad, err)
 		}
