@@ -10,6 +10,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -98,6 +99,8 @@ type Dispatcher struct {
 	work     *workQueues // handles the messages of each agent in order
 	results  *groupCommitter
 
+	enrolling *limits.Slots // one for each token
+
 	messages, bytes, heartbeats *limits.Rates // of agents and enrolling users
 	// These limit how often a sender's excess and invalid messages are logged.
 	excessReports, invalidReports *limits.Rates
@@ -127,6 +130,7 @@ func New(cfg Config) *Dispatcher {
 		policies:   newPolicies(cfg.Heartbeat),
 		brokers:    brokerHealth{known: map[string]brokerFault{}},
 		results:    newGroupCommitter(cfg.Store),
+		enrolling:  limits.NewSlots(math.MaxInt, 1, math.MaxInt),
 		work:       newWorkQueues(workers, cfg.Limits.FetchedMessages),
 		messages:   limits.NewRates(cfg.Limits.MessagesPerSecond, int(burst*cfg.Limits.MessagesPerSecond)),
 		bytes:      limits.NewRates(float64(cfg.Limits.BytesPerSecond), burst*cfg.Limits.BytesPerSecond),

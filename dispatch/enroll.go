@@ -45,6 +45,36 @@ func (d *Dispatcher) onEnroll(ctx context.Context, l *link, m bus.Delivery) erro
 		return err
 	}
 
+	agent, err := d.commitEnrollment(ctx, req)
+
+	// The organization is suspended, so tell the machine to keep asking.
+	if errors.Is(err, orchestrate.ErrSuspended) {
+		return d.answerEnroll(ctx, l, token.OrgID, req, nil, notYetError(err.Error()))
+	}
+
+	if err != nil && isTransient(err) {
+		return fmt.Errorf("enroll agent %s: %w", req.Agent, err)
+	}
+
+	if err != nil {
+		// The transaction may have set agent before it failed.
+		agent = nil
+		d.log.Info("enrollment refused", "agent", req.Agent, "name", req.Name, "token", req.Token)
+	}
+
+	return d.answerEnroll(ctx, l, token.OrgID, req, agent, err)
+}
+
+// commitEnrollment stores the agent of a verified request. Enrollments with the same token take turns, because each
+// updates the token's row. They would otherwise conflict, and plan their hosts twice.
+func (d *Dispatcher) commitEnrollment(ctx context.Context, req wire.Enroll) (*model.Agent, error) {
+	release, err := d.enrolling.Acquire(ctx, req.Token)
+	if err != nil {
+		return nil, err
+	}
+
+	defer release()
+
 	var agent *model.Agent
 	err = d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		var err error
@@ -63,22 +93,7 @@ func (d *Dispatcher) onEnroll(ctx context.Context, l *link, m bus.Delivery) erro
 		return err
 	})
 
-	// The organization is suspended, so tell the machine to keep asking.
-	if errors.Is(err, orchestrate.ErrSuspended) {
-		return d.answerEnroll(ctx, l, token.OrgID, req, nil, notYetError(err.Error()))
-	}
-
-	if err != nil && isTransient(err) {
-		return fmt.Errorf("enroll agent %s: %w", req.Agent, err)
-	}
-
-	if err != nil {
-		// The transaction may have set agent before it failed.
-		agent = nil
-		d.log.Info("enrollment refused", "agent", req.Agent, "name", req.Name, "token", req.Token)
-	}
-
-	return d.answerEnroll(ctx, l, token.OrgID, req, agent, err)
+	return agent, err
 }
 
 // openEnroll verifies an enrollment and its reply queue.

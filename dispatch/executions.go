@@ -379,8 +379,8 @@ func (d *Dispatcher) onExecutionResult(l *link, data []byte) error {
 		return nil
 	}
 
-	// Mask known secrets before any text is stored.
-	output, isTruncated := agents.CleanResult(view, agent.HostID, result.Output)
+	// Mask known secrets before any text is stored. The dry run caches what the host's applications share.
+	output, isTruncated := agents.CleanResult(state.DryRun(view, "").Untracked(), agent.HostID, result.Output)
 	d.reports.add(agent.OrgID, report{
 		agentID: agent.ID,
 		id:      result.ID,

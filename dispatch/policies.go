@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -257,9 +258,16 @@ func (b policyBuilder) build(p *policy) bool {
 
 	rules := &wire.Rules{}
 	inherited := agents.HostDrift(r, host)
+
+	// Expanding is expensive, and makes the policy depend on every setting. Most hosts enforce nothing and don't need it.
+	var apps []*model.ApplicationRow
+	if inherited.Drift == model.DriftEnforce || plan.MaySetDriftMode(revision.ViewOf(r, host.ID)) {
+		apps = agents.Applications(r, host.ID)
+	}
+
 	enforces := false
 	var digests []string
-	for _, app := range agents.Applications(r, host.ID) {
+	for _, app := range apps {
 		appRules := b.application(app, inherited)
 		rules.Applications = append(rules.Applications, appRules.groups)
 		digests = append(digests, appRules.digest)

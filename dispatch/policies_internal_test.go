@@ -156,3 +156,29 @@ func TestPoliciesOfASlowOrganizationWaitForTheNextSearch(t *testing.T) {
 		t.Errorf("the next search returns %+v, want the pause", p)
 	}
 }
+
+func TestPolicyReadsSettingsOnlyIfSomethingMayBeEnforced(t *testing.T) {
+	t.Parallel()
+	w := coretest.New(t)
+	id := w.App(`{"format": 2, "name": "web", "parameters": [{"key": "mode", "value": "report"}],
+		"services": [{"name": "s"}]}`)
+	host := w.Enroll("a1", "h1")
+	w.Do(w.Install(host, "web"))
+	w.Finish(host)
+	w.Set(w.Owner(model.LevelHost, host), coretest.PlainSetting("mode", `"enforce"`))
+
+	ps := newPolicies(time.Hour)
+	cost := w.DB.Measure(func() { ps.listDue(w.DB.Local(), map[string]wire.Presence{"a1": {}}) })
+	if cost.Reads["setting"] > 0 {
+		t.Errorf("an empty policy has read settings: %+v", cost)
+	}
+
+	w.Do(func(tx *state.Tx) error {
+		edit := []byte(`{"services": [{"name": "s", "drift": "${mode}"}]}`)
+		return coretest.Err(orchestrate.UpdateApplication(tx, w.Org, id, edit, delivery.Trigger{Handlers: true}))
+	})
+
+	if p := ps.listDue(w.DB.Local(), nil)["a1"]; p.message.Digest == "" {
+		t.Error("a resource's own mode is not enforced")
+	}
+}

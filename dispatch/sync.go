@@ -60,7 +60,12 @@ func (o *outbox) requestSyncState(ctx context.Context, view *state.View, id stri
 
 	a := o.outOfSync[id]
 	again := a.wait > o.d.cfg.MinBackoff
-	o.publishAsync(ctx, "sync "+id, func() { o.publishSyncRequest(ctx, view, id, again) })
+
+	// An agent that is offline is asked when it connects.
+	if o.d.presence.isOnline(id) {
+		o.publishAsync(ctx, "sync "+id, func() { o.publishSyncRequest(ctx, view, id, again) })
+	}
+
 	a.next = now.Add(a.wait)
 	a.wait = min(a.wait*2, o.d.maxBackoff(id))
 	if a.next.Before(o.nextSync) {

@@ -336,14 +336,32 @@ func hostSettings(r state.Reader, h *model.HostRow, show Show) model.HostSetting
 // secretParametersOf is like SecretParameters for one object. It parses the schemas once for each transaction.
 func secretParametersOf(r state.Reader, k model.TemplatedRow) map[string]*model.Secrecy {
 	type key struct{ row model.TemplatedRow }
-	return state.Cached(r, key{k}, func() map[string]*model.Secrecy { return DeclaredSecrets(k) })
+	return state.Cached(r, key{k}, func() map[string]*model.Secrecy { return DeclaredSecrets(r, k) })
+}
+
+// ParseSecrecy is like model.ParseSecrecy, but parses a large schema only once on each node. Resolving any setting asks
+// about the parameters of all applications.
+func ParseSecrecy(r state.Reader, schema json.RawMessage) *model.Secrecy {
+	const smallSchema = 128 // bytes
+	if len(schema) <= smallSchema {
+		return model.ParseSecrecy(schema)
+	}
+
+	type key string
+	secrecy, ok := state.NodeCache(r).Get(key(schema)).(*model.Secrecy)
+	if !ok {
+		secrecy = model.ParseSecrecy(schema)
+		state.NodeCache(r).Put(key(schema), secrecy, 8*len(schema))
+	}
+
+	return secrecy
 }
 
 // DeclaredSecrets returns, by key, what the parameters of one object mark as secret. The caller may modify the map.
-func DeclaredSecrets(k model.TemplatedRow) map[string]*model.Secrecy {
+func DeclaredSecrets(r state.Reader, k model.TemplatedRow) map[string]*model.Secrecy {
 	marked := map[string]*model.Secrecy{}
 	for _, p := range *k.ParameterList() {
-		if secrecy := model.ParseSecrecy(p.SettingSchema()); secrecy != nil {
+		if secrecy := ParseSecrecy(r, p.SettingSchema()); secrecy != nil {
 			marked[p.Key] = marked[p.Key].Or(secrecy)
 		}
 	}

@@ -21,6 +21,6 @@ func Declassifies(tx *state.Tx) bool {
 	}
 
 	return slices.ContainsFunc(ParameterEdits(tx), func(edit ParameterEdit) bool {
-		return edit.New != nil && len(lostSecrets(edit.Old, edit.New)) > 0
+		return edit.New != nil && len(lostSecrets(tx, edit.Old, edit.New)) > 0
 	})
 }

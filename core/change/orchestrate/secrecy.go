@@ -28,7 +28,7 @@ func ExposedSettings(tx *state.Tx, orgID string) (exposed []*model.SettingRow) {
 	// object, and on its use by a host, depend on that object's parameters alone.
 	lost := map[string]*model.Secrecy{}
 	for _, edit := range ParameterEdits(tx) {
-		for key, secrecy := range lostSecrets(edit.Old, edit.New) {
+		for key, secrecy := range lostSecrets(tx, edit.Old, edit.New) {
 			lost[key] = lost[key].Or(secrecy)
 			collect(ownersBelow(r, orgID, edit.Old.Base().ID), key, secrecy)
 		}
@@ -85,13 +85,13 @@ func editsOf[T any, P interface {
 
 // lostSecrets returns, by key, the secrecy (which parts of a value are secret) that an object's parameters declared
 // before an edit and no longer fully declare. updated is nil if the object was deleted.
-func lostSecrets(old, updated model.TemplatedRow) map[string]*model.Secrecy {
-	out := lookup.DeclaredSecrets(old)
+func lostSecrets(r state.Reader, old, updated model.TemplatedRow) map[string]*model.Secrecy {
+	out := lookup.DeclaredSecrets(r, old)
 	if updated == nil {
 		return out
 	}
 
-	for key, s := range lookup.DeclaredSecrets(updated) {
+	for key, s := range lookup.DeclaredSecrets(r, updated) {
 		if s.Covers(out[key]) {
 			delete(out, key)
 		}

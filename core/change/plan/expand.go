@@ -29,6 +29,9 @@ type compiled struct {
 	defaults  map[string]freemarker.Uses    // variables that each default that is a template reads, by key
 	schemas   map[string]*jsonschema.Schema // by key
 	usage     *usage                        // of all those templates
+	entries   *usage                        // of the attributes of entries
+
+	setsDrift bool // the application or one of its resources may have its own drift mode
 
 	orgID    string
 	digest   string          // of the application's document
@@ -83,6 +86,8 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 		schemas:   map[string]*jsonschema.Schema{},
 		orgID:     app.OrgID,
 		digest:    state.Digest(document),
+		entries:   entryUsage(r, app),
+		setsDrift: bytes.Contains(document, []byte(`"drift":`)),
 		rowBytes:  2*len(document) + bytesPerResource*len(app.Files),
 	}
 
@@ -279,6 +284,14 @@ func checkExpansion(
 	}
 
 	return expanded, nil
+}
+
+// MaySetDriftMode reports whether an application of a host may override the host's drift mode. It expands nothing.
+func MaySetDriftMode(r revision.View) bool {
+	return slices.ContainsFunc(ContextsByPosition(r, r.HostID()), func(installed *model.ContextRow) bool {
+		app, ok := state.Get[model.ApplicationRow](r, installed.AppID)
+		return ok && (!app.Document.IsTemplate() || compile(r, app).setsDrift)
+	})
 }
 
 // ApplicationOn is like Expansion, for callers that only inspect the result. If the application cannot be expanded, it

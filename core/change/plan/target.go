@@ -149,7 +149,14 @@ func shapeOf(r state.Reader, expanded *model.ApplicationRow, m *manifest) string
 	type key struct{ expanded *model.ApplicationRow }
 	shape := m.App
 	if !expanded.Document.Behavior.Literal {
-		shape += state.Cached(r, key{expanded}, func() string { return state.Digest(model.ToJSON(expanded.Document)) })
+		digest, ok := state.NodeCache(r).Get(key{expanded}).(string)
+		if !ok {
+			document := model.ToJSON(expanded.Document)
+			digest = state.Digest(document)
+			state.NodeCache(r).Put(key{expanded}, digest, 2*len(document)+expansion{app: expanded}.size())
+		}
+
+		shape += digest
 	}
 
 	// The garbage collector would take a whole digest for a reference.

@@ -95,6 +95,22 @@ func usageOf(r state.Reader, app *model.ApplicationRow) *usage {
 	})
 }
 
+// entryUsage returns the usage of the attributes of an application's entries.
+func entryUsage(r state.Reader, app *model.ApplicationRow) *usage {
+	u := &usage{variables: freemarker.Uses{Names: map[string]bool{}}}
+	for _, entry := range app.Document.Entries {
+		for _, template := range entry.Templates() {
+			u.add(templateUsage(template.Text, parseAttribute(r, app.OrgID, template.Text).uses))
+		}
+
+		if entry.Type == resourcetype.Playbooks { // the attribute host defaults to the host's name
+			u.variables.Names[HostVariable] = true
+		}
+	}
+
+	return u
+}
+
 // documentUsage is like usageOf, but ignores the contents of files.
 func documentUsage(r state.Reader, app *model.ApplicationRow) *usage {
 	doc := &app.Document
@@ -105,21 +121,14 @@ func documentUsage(r state.Reader, app *model.ApplicationRow) *usage {
 		}
 	}
 
-	for i := range doc.Entries {
-		for _, template := range doc.Entries[i].Templates() {
-			u.add(templateUsage(template.Text, parseAttribute(r, app.OrgID, template.Text).uses))
-		}
-
-		if doc.Entries[i].Type == resourcetype.Playbooks { // the attribute host defaults to the host's name
-			u.variables.Names[HostVariable] = true
-		}
-	}
-
 	if !doc.IsTemplate() {
+		u.add(entryUsage(r, app))
 		return u
 	}
 
-	u.add(compile(r, app).usage)
+	templates := compile(r, app)
+	u.add(templates.entries)
+	u.add(templates.usage)
 	if dependsOnSystem(doc) {
 		u.variables.Names[FactsVariable] = true
 		u.facts = append(u.facts, "os") // see identifiesSystem

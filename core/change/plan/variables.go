@@ -42,12 +42,25 @@ func FactsDigest(r state.Reader, hostID, contextID string) string {
 // DecodeFacts returns the facts that are stored under a digest, without the boot time and uptime. The result is not
 // nil.
 func DecodeFacts(r state.Reader, orgID, digest string) map[string]json.RawMessage {
-	facts := variables{}
-	if digest != "" {
-		content, _ := state.Content(r, orgID, digest)
-		_ = json.Unmarshal(content, &facts) // the inventory has validated it
+	if digest == "" {
+		return variables{}
 	}
 
+	// Planning a host asks for its facts many times.
+	type key struct{ orgID, digest string }
+	facts, ok := state.TxCache(r).Get(key{orgID, digest}).(variables)
+	if !ok {
+		content, _ := state.Content(r, orgID, digest)
+		facts = parseFacts(content)
+		state.TxCache(r).Put(key{orgID, digest}, facts, 8*len(content))
+	}
+
+	return maps.Clone(facts)
+}
+
+func parseFacts(content []byte) variables {
+	facts := variables{}
+	_ = json.Unmarshal(content, &facts) // the inventory has validated it, if there is any
 	delete(facts, "bootTime")
 	delete(facts, "uptime")
 	if facts == nil {

@@ -82,7 +82,7 @@ func (in *Inputs) AddSettings(tx *state.Tx, view revision.View, chain Chain, key
 		}
 
 		value, _ := lookUpKey(view, chain, key, nil) // an unknown property has no value, but still hides the default
-		setting := newRecordedSetting(chain, row, value)
+		setting := newRecordedSetting(view, chain, row, value)
 		if secrecy != nil || len(value.Value) > maxInlineValue {
 			if err := setting.separateValue(tx); err != nil {
 				return err
@@ -97,7 +97,7 @@ func (in *Inputs) AddSettings(tx *state.Tx, view revision.View, chain Chain, key
 	return nil
 }
 
-func newRecordedSetting(chain Chain, row *model.SettingRow, e Effective) recordedSetting {
+func newRecordedSetting(r state.Reader, chain Chain, row *model.SettingRow, e Effective) recordedSetting {
 	s := recordedSetting{
 		Active:     model.SecretRef{Owner: row.Owner, Key: row.Name},
 		Value:      string(e.Value),
@@ -110,7 +110,7 @@ func newRecordedSetting(chain Chain, row *model.SettingRow, e Effective) recorde
 		References: row.References,
 	}
 
-	if secrecy := chain.secrecyOf(&e); secrecy != nil {
+	if secrecy := chain.secrecyOf(r, &e); secrecy != nil {
 		s.StoredMarks = secrecy.Schema()
 	}
 
@@ -152,7 +152,7 @@ func (in *Inputs) Chain(r state.Reader, host *model.HostRow, app *model.Applicat
 // RecordedSecrets returns the secrets in a chain from Inputs.Chain, whether they reach its host or not.
 func (c Chain) RecordedSecrets(r state.Reader) (secrets []model.SecretRef) {
 	for key := range c.Recorded.Marks {
-		if value, ok := lookUpKey(r, c, key, nil); ok && c.secrecyOf(&value) != nil {
+		if value, ok := lookUpKey(r, c, key, nil); ok && c.secrecyOf(r, &value) != nil {
 			secrets = append(secrets, value.Stored)
 		}
 	}

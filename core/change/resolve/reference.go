@@ -220,7 +220,7 @@ func (l Locator) LocateReferences(row *model.SettingRow) (values []ReferencedVal
 
 		active := ActiveSetting(l.r, chain, part.Key)
 		values = append(values, ReferencedValue{
-			StoredValue: StoredValue{SecretRef: part.Stored, IsSecret: chain.secrecyOf(&part) != nil},
+			StoredValue: StoredValue{SecretRef: part.Stored, IsSecret: chain.secrecyOf(l.r, &part) != nil},
 			IsDirect:    slices.Contains(row.References, part.Key) && (active == nil || active.Link == ""),
 		})
 	}

@@ -196,8 +196,10 @@ func resolveOwner(r state.Reader, o model.Owner) []Effective {
 }
 
 // All returns the effective settings, by key. A setting whose references have no value is included without one.
-func (c Chain) All(r state.Reader) []Effective {
-	keys := c.Keys(r)
+func (c Chain) All(r state.Reader) []Effective { return c.getAll(r, c.Keys(r)) }
+
+// getAll is like All for some of the chain's keys.
+func (c Chain) getAll(r state.Reader, keys []string) []Effective {
 	out := slices.Grow([]Effective(nil), len(keys))
 	units := 0
 	for _, key := range keys {
@@ -222,7 +224,10 @@ func (c Chain) All(r state.Reader) []Effective {
 }
 
 // Keys returns all keys with a setting or parameter in the chain, sorted.
-func (c Chain) Keys(r state.Reader) []string {
+func (c Chain) Keys(r state.Reader) []string { return c.keysWith(r, func(string) bool { return true }) }
+
+// keysWith is like Keys, but has a key without a setting only if wantsDefault returns true for it.
+func (c Chain) keysWith(r state.Reader, wantsDefault func(key string) bool) []string {
 	var keys []string
 	owners := c.Owners
 	if c.Recorded != nil {
@@ -240,7 +245,9 @@ func (c Chain) Keys(r state.Reader) []string {
 
 	if c.Templated != nil {
 		for _, p := range *c.Templated.ParameterList() {
-			keys = append(keys, p.Key)
+			if wantsDefault(p.Key) {
+				keys = append(keys, p.Key)
+			}
 		}
 	}
 

@@ -241,10 +241,15 @@ func SecretTexts(r state.Reader, h *model.HostRow) []string {
 	}
 
 	marked := NewMarks(r, h.OrgID)
+
+	// Most keys only have a default, which is secret only if a parameter says so.
+	isMarked := func(key string) bool { return marked.parameters()[key] != nil }
 	for _, o := range owners {
-		c := ChainOf(r, o)
-		for _, e := range resolveOwner(r, o) {
-			out = append(out, marked.Secrecy(c, e.Key).Texts(e.Value)...)
+		c := ListedChain(r, o)
+		for _, e := range c.getAll(r, c.keysWith(r, isMarked)) {
+			if e.Problem() == nil {
+				out = append(out, marked.Secrecy(c, e.Key).Texts(e.Value)...)
+			}
 		}
 	}
 

@@ -102,12 +102,12 @@ func (c Chain) Destination() Destination {
 
 // secrecyOf returns the secret parts of a value, or nil if it has none. Only the place where the value is stored
 // decides. A link cannot make a public value secret in this sense, because anyone can read its target.
-func (c Chain) secrecyOf(e *Effective) *model.Secrecy {
+func (c Chain) secrecyOf(r state.Reader, e *Effective) *model.Secrecy {
 	if e.Stored == (model.SecretRef{}) {
 		return nil
 	}
 
-	secrecy := c.secretKeys()[e.Stored.Owner.BaseKey(e.Stored.Key)].Or(model.ParseSecrecy(e.storedSchema))
+	secrecy := c.secretKeys()[e.Stored.Owner.BaseKey(e.Stored.Key)].Or(lookup.ParseSecrecy(r, e.storedSchema))
 	if len(secrecy.Texts(e.Value)) == 0 { // such as the empty default of an optional password
 		return nil
 	}
@@ -127,7 +127,7 @@ func (c Chain) withhold(r state.Reader, e *Effective) {
 		return
 	}
 
-	secrecy := c.secrecyOf(e)
+	secrecy := c.secrecyOf(r, e)
 	if secrecy == nil || isShared(r, e.Stored, to) || c.isPlatformCredential(r, e) {
 		return
 	}
@@ -220,7 +220,7 @@ func (l Locator) Locate(chain Chain, key string) (StoredValue, bool) {
 		return StoredValue{SecretRef: setting, Value: model.ToJSON([]string{e.property})}, true
 	}
 
-	return StoredValue{SecretRef: e.Stored, Value: e.Value, IsSecret: ok && chain.secrecyOf(&e) != nil}, ok
+	return StoredValue{SecretRef: e.Stored, Value: e.Value, IsSecret: ok && chain.secrecyOf(l.r, &e) != nil}, ok
 }
 
 // LocateLink is like Locate, for the value that a link setting yields.
@@ -234,7 +234,7 @@ func (l Locator) Secrets(chain Chain) (secrets []Effective) {
 	chain.secretKeys = l.secretKeys
 	for _, setting := range chain.All(l.r) {
 		for _, part := range setting.Pieces() {
-			if chain.secrecyOf(&part) != nil {
+			if chain.secrecyOf(l.r, &part) != nil {
 				part.Key = setting.Key
 				secrets = append(secrets, part)
 			}
