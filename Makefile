@@ -94,13 +94,18 @@ bench: build ## compare the server with etcd and bare Raft (12 minutes on an idl
 	@$(BUILD_BENCH)
 	@exec .cache/bench -bin bin $(if $(STORE),-store $(STORE)) $(if $(ONLY),-only $(ONLY))
 
+.PHONY: bench-day
+bench-day: build ## measure a working day with up to 10,000 hosts (40 minutes on an idle machine); ONLY=1000 runs one size
+	@scripts/setup-lab rabbitmq-server
+	@go test -v -run '^$$' -bench 'Day/$(if $(ONLY),^$(ONLY)$$)' -benchtime 1x -timeout 0 ./test/day
+
 .PHONY: bench-fleet
 bench-fleet: build ## measure listing 10,000 hosts and running a command on 1,000 agents (3 minutes on an idle machine)
 	@$(BUILD_BENCH)
 	@exec .cache/bench -bin bin $(if $(STORE),-store $(STORE)) -only fleet
 
 .PHONY: bench-scale
-SCALE := files,organizations,history,large,agents
+SCALE := files,organizations,history,large
 bench-scale: build ## measure large clusters (over an hour, 30 GB of disk); ONLY=SECTION runs one section, KEEP=1 keeps the data
 	@$(BUILD_BENCH)
 	@exec .cache/bench -bin bin $(if $(STORE),-store $(STORE)) -only $(or $(ONLY),$(SCALE)) $(if $(KEEP),-keep) $(if $(AGED),-aged $(AGED))

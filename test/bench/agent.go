@@ -248,7 +248,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 // measure observes a process for the duration idle. It returns the median of its resident memory in MB, and its
 // processor time in percent of one core.
 func measure(ctx context.Context, pid int, idle time.Duration) (memory, processor float64, err error) {
-	before, err := processorTime(pid)
+	before, err := site.CPUTime(pid)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -268,7 +268,7 @@ func measure(ctx context.Context, pid int, idle time.Duration) (memory, processo
 		seen = append(seen, m)
 	}
 
-	after, err := processorTime(pid)
+	after, err := site.CPUTime(pid)
 	if err != nil {
 		return 0, 0, err
 	}

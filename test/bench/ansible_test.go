@@ -123,7 +123,7 @@ func BenchmarkCommandAgainstAnsible(b *testing.B) {
 
 	name := fmt.Sprintf("A command on %d guests, ms", *guestCount)
 	results := report.New("ansible", "Ansible")
-	results.Rows = []report.Row{report.Speedup(name, ours[1:], theirs[1:], report.AtLeast(10))}
+	results.Rows = []report.Row{report.Speedup(name, ours[1:], theirs[1:], report.AtLeast(12))}
 	l.must(results.Print(os.Stdout))
 	l.must(results.Save("../../bench"))
 }

@@ -44,7 +44,6 @@ func parts() map[string]func(ctx context.Context, args json.RawMessage) (part, e
 	return map[string]func(ctx context.Context, args json.RawMessage) (part, error){
 		"member": newMember,
 		"bare":   newBare,
-		"agents": newAgentGroup,
 	}
 }
 

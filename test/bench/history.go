@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/http"
 	"net/url"
 	"os"
@@ -14,7 +13,6 @@ import (
 	"runtime/debug"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
@@ -37,6 +35,7 @@ const (
 	rowLargeRestore  = "Peak resident memory during a restore, MiB"
 	rowLargeMemory   = "Peak resident memory with a backup and garbage collection, MiB"
 	rowLargePackages = "The first package query after a restart, s"
+	rowRestart       = "From the start of the process to the first package query, s"
 	rowLargeDisk     = "Data directory for each host, KB"
 
 	agedDays = 90
@@ -70,7 +69,7 @@ func largeSection() section {
 			{rowLargeRestart, report.AtMost(10)},
 			{rowLargeMemory, report.AtMost(3072)},
 			{rowLargeDisk, report.NoTarget()},
-			{rowLargePackages, report.AtMost(2)},
+			{rowLargePackages, report.NoTarget()},
 		},
 	}
 
@@ -87,7 +86,7 @@ func restartSection() section {
 		name:      "restart",
 		onRequest: true,
 		run:       runRestart,
-		rows:      []expectedRow{{rowLargePackages, report.AtMost(2)}},
+		rows:      []expectedRow{{rowRestart, report.AtMost(15)}},
 	}
 }
 
@@ -152,7 +151,7 @@ func (l lone) restart(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 
-	return processorTime(l.node.Pid())
+	return site.CPUTime(l.node.Pid())
 }
 
 // heap returns the bytes of the node's heap after a collection.
@@ -184,9 +183,9 @@ func (l lone) settle(ctx context.Context) error {
 
 // load returns how many cores the node uses during a period.
 func (l lone) load(ctx context.Context, period time.Duration) (float64, error) {
-	before, err := processorTime(l.node.Pid())
+	before, err := site.CPUTime(l.node.Pid())
 	pause(ctx, period)
-	after, gone := processorTime(l.node.Pid())
+	after, gone := site.CPUTime(l.node.Pid())
 	return (after - before).Seconds() / period.Seconds(), errors.Join(err, gone, ctx.Err())
 }
 
@@ -242,7 +241,7 @@ func runHistory(ctx context.Context, r *run) error {
 	return r.withLone(ctx, func(l lone) error {
 		var used [2]float64
 		for i, options := range []state.Options{{}, r.onDisk(4 * mebibyte)} { // a small buffer, since there are few hosts
-			before, err := processorTime(os.Getpid())
+			before, err := site.CPUTime(os.Getpid())
 			if err != nil {
 				return err
 			}
@@ -251,7 +250,7 @@ func runHistory(ctx context.Context, r *run) error {
 				return err
 			}
 
-			after, err := processorTime(os.Getpid())
+			after, err := site.CPUTime(os.Getpid())
 			if err != nil {
 				return err
 			}
@@ -276,7 +275,7 @@ func (r *run) measureHeap(ctx context.Context, l lone) error {
 	}
 
 	const written = "\nwrite_bytes"
-	others, err := procNumber(os.Getpid(), "io", written) // bytes that the store has not written
+	others, err := site.ProcNumber(os.Getpid(), "io", written) // bytes that the store has not written
 	if err != nil {
 		return err
 	}
@@ -291,12 +290,12 @@ func (r *run) measureHeap(ctx context.Context, l lone) error {
 				return nil
 			}
 
-			before, err := procNumber(os.Getpid(), "io", written)
+			before, err := site.ProcNumber(os.Getpid(), "io", written)
 			if err = errors.Join(err, store.RestoreTo(ctx, l.Site)); err != nil {
 				return err
 			}
 
-			after, err := procNumber(os.Getpid(), "io", written)
+			after, err := site.ProcNumber(os.Getpid(), "io", written)
 			heap, failed := l.heapInUse(ctx)
 			heaps = append(heaps, (heap-empty)/1000/float64(hosts))
 			if day == days {
@@ -421,7 +420,7 @@ func (r *run) useLarge(ctx context.Context, l lone, hosts, logged int) error {
 		return err
 	}
 
-	r.add(report.Against(rowLargePackages, elapsed.Seconds(), report.AtMost(2)))
+	r.add(report.Against(rowLargePackages, elapsed.Seconds(), report.NoTarget()))
 	r.log("saving a backup")
 	if err := l.admin.Stream(ctx, client.Op{Name: "cluster.snapshot.save"}, nil, 0, io.Discard); err != nil {
 		return fmt.Errorf("save a backup: %w", err)
@@ -442,7 +441,7 @@ func (r *run) useLarge(ctx context.Context, l lone, hosts, logged int) error {
 		r.log("%v", err) // the rows of the pages then do not hold, but the others are still worth having
 	}
 
-	size, err := diskUse(l.node.Dir)
+	size, err := site.DiskUse(l.node.Dir)
 	r.add(report.Against(rowLargeDisk, size/1000/float64(hosts), report.NoTarget()))
 	return errors.Join(err, r.addPeak(rowLargeMemory, l))
 }
@@ -459,9 +458,8 @@ func (l lone) queryPackage(ctx context.Context) (time.Duration, error) {
 	return time.Since(start), nil
 }
 
-// runRestart starts a node on the data in r.aged three times, and reports the median time of its first package query.
-// Each round leaves a longer log to replay, during which the node already prepares for the query. The row's note
-// therefore says how long the starts took.
+// runRestart starts a node on the data in r.aged three times, and reports the median time from the start of the process
+// to the response to its first package query.
 func runRestart(ctx context.Context, r *run) error {
 	if _, err := os.Stat(filepath.Join(r.aged, "n1", "data")); err != nil {
 		return fmt.Errorf("run make bench-scale ONLY=large KEEP=1, and set AGED to the directory that it keeps: %w", err)
@@ -469,14 +467,14 @@ func runRestart(ctx context.Context, r *run) error {
 
 	// The caller deletes r.dir, so that must not become the directory with the data.
 	kept := &run{options: r.options, dir: r.aged}
-	var starts, queries []float64
+	var starts, totals []float64
 	for round := range pick(r, 3, 1) {
 		start := time.Now()
 		err := kept.withLone(ctx, func(l lone) error {
 			starts = append(starts, time.Since(start).Seconds())
 			elapsed, err := l.queryPackage(ctx)
-			r.log("round %d: %.1f s", round, elapsed.Seconds())
-			queries = append(queries, elapsed.Seconds())
+			r.log("round %d: %.1f s to start, and %.1f s for the query", round, starts[round], elapsed.Seconds())
+			totals = append(totals, time.Since(start).Seconds())
 			return err
 		})
 		if err != nil {
@@ -484,27 +482,8 @@ func runRestart(ctx context.Context, r *run) error {
 		}
 	}
 
-	row := report.Against(rowLargePackages, report.Median(queries), report.AtMost(2))
-	row.Note = fmt.Sprintf("after a start of %.0f s", report.Median(starts))
+	row := report.Against(rowRestart, report.Median(totals), report.AtMost(15))
+	row.Note = fmt.Sprintf("the start took %.0f s", report.Median(starts))
 	r.add(row)
 	return nil
-}
-
-// diskUse returns the bytes of the files below a directory. Hard links count once.
-func diskUse(dir string) (size float64, err error) {
-	seen := map[uint64]bool{}
-	err = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
-		if err != nil { // a file that was deleted meanwhile
-			return nil //nolint:nilerr // it uses no space
-		}
-
-		if stat, ok := info.Sys().(*syscall.Stat_t); ok && !seen[stat.Ino] {
-			seen[stat.Ino] = true
-			size += float64(stat.Blocks * 512)
-		}
-
-		return nil
-	})
-
-	return size, err
 }

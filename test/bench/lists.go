@@ -24,6 +24,18 @@ const (
 	pageTarget    = 50 // milliseconds of processor time
 )
 
+const fleetOrg = "fleet"
+
+// in returns the parameters of an operation in the fleet's organization, with more pairs of name and value.
+func in(more ...string) map[string]string {
+	p := map[string]string{"org": fleetOrg}
+	for i := 0; i+1 < len(more); i += 2 {
+		p[more[i]] = more[i+1]
+	}
+
+	return p
+}
+
 // listing is a page whose processor time is measured.
 type listing struct {
 	name, route string
@@ -193,7 +205,7 @@ func measurePages(ctx context.Context, r *run, admin *client.Client, pid int, pa
 // measure requests the list once, and returns the processor time that the server with the given process id used, in
 // milliseconds. That includes the listing's write for the round, if it has one.
 func (l listing) measure(ctx context.Context, admin *client.Client, pid, round int) (float64, error) {
-	before, err := processorTime(pid)
+	before, err := site.CPUTime(pid)
 	if err != nil {
 		return 0, err
 	}
@@ -213,7 +225,7 @@ func (l listing) measure(ctx context.Context, admin *client.Client, pid, round i
 		return 0, errors.New("the page is empty")
 	}
 
-	after, err := processorTime(pid)
+	after, err := site.CPUTime(pid)
 	return (after - before).Seconds() * 1000, err
 }
 

@@ -30,14 +30,13 @@ func main() {
 
 	var o options
 	only := flag.String("only", "",
-		"sections to run, separated by commas: "+strings.Join(names(sections()), ", ")+"; empty runs the first five")
+		"sections to run, separated by commas: "+strings.Join(names(sections()), ", ")+"; empty runs the first four")
 	flag.StringVar(&o.store, "store", storeBolt, "Raft's log store, on both sides: "+storeBolt+" or "+storeWAL)
 	flag.StringVar(&o.out, "out", "bench", "directory for the results, with one JSON file for each section")
 	flag.StringVar(&o.bin, "bin", "bin", "directory with the built programs")
 	flag.BoolVar(&o.quick, "quick", false, "few and short rounds: only tests the benchmark itself")
 	flag.BoolVar(&o.keep, "keep", false, "keep the directories of the nodes, to examine them or to start them again")
 	flag.StringVar(&o.aged, "aged", "", "for the section restart: the directory that the section large has kept")
-	flag.IntVar(&o.agents, "agents", 10_000, "number of connected agents in the section agents")
 	flag.Parse()
 	if err := o.prepare(*only); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
@@ -71,7 +70,6 @@ type options struct {
 	quick           bool
 	keep            bool
 	aged            string
-	agents          int
 }
 
 func (o *options) choose(only string) error {
@@ -133,9 +131,9 @@ type expectedRow struct {
 
 func sections() []section {
 	return []section{
-		commitsSection(), restSection(), failoverSection(), planningSection(), agentSection(),
+		commitsSection(), restSection(), failoverSection(), agentSection(),
 		convergeSection(), listsSection(), metricsSection(),
-		historySection(), filesSection(), organizationsSection(), largeSection(), restartSection(), agentsSection(),
+		historySection(), filesSection(), organizationsSection(), largeSection(), restartSection(),
 	}
 }
 
@@ -207,6 +205,10 @@ func benchmark(ctx context.Context, o options) (err error) {
 		r := &run{options: o, dir: filepath.Join(dir, s.name)}
 		results := report.New(s.name, s.baseline)
 		results.Store = o.store
+		if s.name == restSection().name { // it is published for both stores
+			results.Section += o.store
+		}
+
 		r.log("== %s: %s, log store %s, load %s", s.name, results.Machine, o.store, loadAverage())
 		if err := r.runSection(ctx, s); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", s.name, err))

@@ -8,12 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/document"
-	"github.com/muster-hq/muster/core/lookup"
-	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/fsm/state/statetest"
 	"github.com/muster-hq/muster/test/report"
 )
 
@@ -87,49 +81,5 @@ func TestMissingRowDoesNotHold(t *testing.T) {
 	saved, err := report.Load(dir, "s")
 	if err != nil || len(saved.Rows) != 2 || saved.Rows[0].Holds || !saved.Rows[1].Holds {
 		t.Errorf("got %+v, %v", saved, err)
-	}
-}
-
-func TestFilledStateHasReadyHosts(t *testing.T) {
-	db := statetest.New(t, orchestrate.Tables()...)
-	err := db.Update(t.Context(), func(tx *state.Tx) error {
-		o, err := orchestrate.CreateOrganization(tx, model.Organization{Name: fleetOrg}, "", false)
-		if err != nil {
-			return err
-		}
-
-		if _, err := orchestrate.CreateEnvironment(tx, o.ID, model.Environment{Name: fleetEnv}); err != nil {
-			return err
-		}
-
-		for _, name := range fleetApps() {
-			if _, err := orchestrate.CreateApplication(tx, o.ID, model.Application{Name: name}); err != nil {
-				return err
-			}
-		}
-
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	if err := fill(t.Context(), db, hostsAtOnce+5); err != nil {
-		t.Fatal(err)
-	}
-
-	hosts := 0
-	for _, o := range lookup.Organizations(db.Local()) {
-		for _, e := range lookup.All[model.EnvironmentRow](db.Local(), o.ID) {
-			for _, h := range lookup.Hosts(db.Local(), o.ID, e.ID) {
-				if document.HostState(db.Local(), h.ID) == model.HostReady {
-					hosts++
-				}
-			}
-		}
-	}
-
-	if hosts != hostsAtOnce+5 {
-		t.Errorf("%d hosts are ready", hosts)
 	}
 }

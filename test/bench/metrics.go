@@ -161,7 +161,7 @@ func (r *run) compareIdle(ctx context.Context, both [2]*Muster, period time.Dura
 	add := func(sign float64) error {
 		for i, m := range both {
 			for _, n := range m.Site.Nodes {
-				t, err := processorTime(n.Pid())
+				t, err := site.CPUTime(n.Pid())
 				if err != nil {
 					return err
 				}

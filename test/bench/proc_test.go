@@ -3,6 +3,8 @@ package main
 import (
 	"os"
 	"testing"
+
+	"github.com/muster-hq/muster/test/site"
 )
 
 func TestStatus(t *testing.T) {
@@ -25,7 +27,7 @@ func TestThisProcess(t *testing.T) {
 		t.Errorf("%v MB, %v", m, err)
 	}
 
-	if _, err := processorTime(os.Getpid()); err != nil {
+	if _, err := site.CPUTime(os.Getpid()); err != nil {
 		t.Error(err)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/test/fleetseed"
 	"github.com/muster-hq/muster/test/report"
+	"github.com/muster-hq/muster/test/site"
 )
 
 const (
@@ -172,7 +173,7 @@ func (l lone) measureIdle(ctx context.Context, period time.Duration) (load, heap
 func (l lone) measureRequest(request func() (int, error), want int) (float64, error) {
 	var samples []float64
 	for range 9 {
-		before, err := processorTime(l.node.Pid())
+		before, err := site.CPUTime(l.node.Pid())
 		if err != nil {
 			return 0, err
 		}
@@ -186,7 +187,7 @@ func (l lone) measureRequest(request func() (int, error), want int) (float64, er
 			return 0, fmt.Errorf("got %d of %d organizations", listed, want)
 		}
 
-		after, err := processorTime(l.node.Pid())
+		after, err := site.CPUTime(l.node.Pid())
 		if err != nil {
 			return 0, err
 		}

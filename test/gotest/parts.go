@@ -30,6 +30,7 @@ func slowPart() part {
 			untagged("./test/e2e"),
 			untagged("./test/guides", "TestPagesShowWhatTheirCommandsPrint"),
 			untagged("./test/monitoring", "TestNodeHasTheDocumentedMetrics"),
+			untagged("./test/day"),
 			untagged("./test/demo", "TestDemo?*"),
 			untagged("./agent/resource/git", "Test*Submodule*"),
 
@@ -244,6 +245,11 @@ func fullParts() []part {
 				untagged("./test/convergence"),
 				load("./test/torture"),
 			},
+		},
+		{
+			name:    "soak",
+			summary: "a working day on 500 hosts, repeated for 45 minutes while nodes restart",
+			tests:   []selector{load("./test/day")},
 		},
 		{
 			name:    "load",

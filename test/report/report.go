@@ -27,7 +27,9 @@ type Report struct {
 	Machine  string `json:"machine"`
 	Store    string `json:"store,omitempty"`    // Raft's log store; "" if the benchmark used the default
 	Baseline string `json:"baseline,omitempty"` // what the rows with a baseline are compared with
-	Rows     []Row  `json:"rows"`
+	// Columns has the headings of Row.Values. If it is set, the rows have no baseline and no target.
+	Columns []string `json:"columns,omitempty"`
+	Rows    []Row    `json:"rows"`
 }
 
 // New returns a report without rows for a measurement that starts now, of the commit in the working directory.
@@ -72,6 +74,17 @@ func Load(dir, section string) (r Report, err error) {
 	}
 
 	return r, nil
+}
+
+// Find returns the row with a name.
+func (r Report) Find(name string) (Row, bool) {
+	for _, row := range r.Rows {
+		if row.Name == name {
+			return row, true
+		}
+	}
+
+	return Row{}, false
 }
 
 // Print writes the report as a table for a terminal.
@@ -120,6 +133,10 @@ func (r Report) Markdown() string {
 }
 
 func (r Report) headings() []string {
+	if r.Columns != nil {
+		return append([]string{"Operation"}, r.Columns...)
+	}
+
 	if r.Baseline == "" {
 		return []string{"Measurement", "Muster", "Target"}
 	}
@@ -129,6 +146,15 @@ func (r Report) headings() []string {
 
 // cells returns the text of a row under each heading.
 func (r Report) cells(row Row) []string {
+	if r.Columns != nil {
+		cells := []string{row.Name}
+		for _, value := range row.Values {
+			cells = append(cells, formatNumber(value))
+		}
+
+		return cells
+	}
+
 	value := formatNumber(row.Value)
 	if row.Note == NotMeasured {
 		value = NotMeasured

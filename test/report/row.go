@@ -46,6 +46,8 @@ type Row struct {
 	Target   Target  `json:"target"`
 	Holds    bool    `json:"holds"`
 	Note     string  `json:"note,omitempty"`
+	// Values replaces Value in a report with Columns.
+	Values []float64 `json:"values,omitempty"`
 }
 
 // Compare returns the row whose ratio is the median of the samples divided by the median of the baseline. It does not

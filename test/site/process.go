@@ -18,10 +18,11 @@ type Process struct {
 	argv []string
 	env  []string
 
-	mu   sync.Mutex
-	cmd  *exec.Cmd
-	done chan struct{}
-	err  error
+	mu      sync.Mutex
+	cmd     *exec.Cmd
+	done    chan struct{}
+	err     error
+	cpuTime time.Duration // of the processes that have ended
 
 	isDetached bool // it keeps running when this process ends
 }
@@ -82,6 +83,7 @@ func (p *Process) Start() error {
 		err := cmd.Wait()
 		p.mu.Lock()
 		p.err = err
+		p.cpuTime += cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 		p.mu.Unlock()
 		close(done)
 	}()
