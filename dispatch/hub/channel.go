@@ -17,16 +17,14 @@ type channel struct {
 	consumers map[string]*consumer
 	unacked   map[uint64]delivery
 	nextTag   uint64
-	prefetch  int // for all consumers together; 0: no limit
 	dropped   bool
 
 	// Used by the connection's goroutine only.
-	consumerPrefetch int  // for each later consumer; 0: no limit
-	closing          bool // channel.close was sent
-	confirming       bool
-	published        uint64
-	lastQueue        string
-	incoming         *incoming
+	prefetch   int  // for each later consumer; 0: no limit
+	closing    bool // channel.close was sent
+	confirming bool
+	published  uint64
+	incoming   *incoming
 }
 
 // delivery is an unacknowledged message.
@@ -116,40 +114,34 @@ func (ch *channel) method(id methodID, d *decoder) *amqpError {
 		return amqpErrorf(codeUnexpectedFrame, "expected the content of a message, got method %d.%d", id.class(), id.method())
 	}
 
-	act, ok := ch.action(id)
-	if !ok {
-		return amqpErrorf(codeNotImplemented, "method %d.%d", id.class(), id.method())
-	}
-
-	return act(d)
+	return ch.handle(id, d)
 }
 
-// action returns the handler for an AMQP method on a channel, or false if the hub does not implement that method. Each
-// handler decodes the method's arguments and sends the response.
-func (ch *channel) action(id methodID) (func(*decoder) *amqpError, bool) {
+// handle calls the handler of a method, which decodes its arguments and sends the response.
+func (ch *channel) handle(id methodID, d *decoder) *amqpError {
 	switch id {
 	case exchangeDeclare:
-		return ch.exchangeDeclare, true
+		return ch.exchangeDeclare(d)
 	case queueDeclare:
-		return ch.queueDeclare, true
+		return ch.queueDeclare(d)
 	case queueBind:
-		return ch.queueBind, true
+		return ch.queueBind(d)
 	case queueDelete:
-		return ch.queueDelete, true
+		return ch.queueDelete(d)
 	case basicQos:
-		return ch.qos, true
+		return ch.qos(d)
 	case basicConsume:
-		return ch.consume, true
+		return ch.consume(d)
 	case basicCancel:
-		return ch.cancel, true
+		return ch.cancel(d)
 	case basicPublish:
-		return ch.publish, true
-	case basicAck, basicNack, basicReject:
-		return func(d *decoder) *amqpError { return ch.settle(id, d) }, true
+		return ch.publish(d)
+	case basicAck, basicNack:
+		return ch.settle(id, d)
 	case confirmSelect:
-		return ch.confirmSelect, true
+		return ch.confirmSelect(d)
 	default:
-		return nil, false
+		return amqpErrorf(codeNotImplemented, "method %d.%d", id.class(), id.method())
 	}
 }
 
@@ -182,9 +174,8 @@ func (ch *channel) allow(perm bus.Permission, res bus.Resource, name, key string
 		"%s access to %s '%.100s' in vhost '/' refused for user '%s'", perm, res, name, user)
 }
 
-// qos handles basic.qos, which limits the number of unacknowledged messages. As in RabbitMQ, a global limit applies to
-// the whole channel, and any other limit applies to each consumer that is created afterwards. Limits in bytes are not
-// supported.
+// qos handles basic.qos, which limits the number of unacknowledged messages of each consumer that is created
+// afterwards.
 func (ch *channel) qos(d *decoder) *amqpError {
 	size := d.long()
 	count := d.short()
@@ -193,22 +184,12 @@ func (ch *channel) qos(d *decoder) *amqpError {
 		return e
 	}
 
-	if size != 0 {
-		return amqpErrorf(codeNotImplemented, "prefetch_size!=0 (%d)", size)
+	if size != 0 || global {
+		return amqpErrorf(codeNotImplemented, "prefetch limits in bytes or for a whole channel")
 	}
 
-	h := ch.conn.hub
-	h.mu.Lock()
-	defer h.mu.Unlock()
-
-	if global {
-		ch.prefetch = int(count)
-	} else {
-		ch.consumerPrefetch = int(count)
-	}
-
+	ch.prefetch = int(count)
 	ch.send(basicQosOK.begin())
-	ch.deliverReady() // the limit may have been raised
 	return nil
 }
 
@@ -278,9 +259,9 @@ func (ch *channel) deliverReady() {
 	}
 }
 
-// settle handles basic.ack, basic.nack and basic.reject, which id tells apart. The named deliveries go back to their
-// queues if the peer asks for that, and are discarded otherwise. An unknown delivery tag closes the channel. Settling
-// frees prefetch capacity, so more messages may be delivered afterwards.
+// settle handles basic.ack and basic.nack, which id tells apart. The named deliveries go back to their queues if the
+// peer asks for that, and are discarded otherwise. An unknown delivery tag closes the channel. Settling frees prefetch
+// capacity, so more messages may be delivered afterwards.
 func (ch *channel) settle(id methodID, d *decoder) *amqpError {
 	tag := d.longlong()
 	bits := d.octet()
@@ -288,16 +269,8 @@ func (ch *channel) settle(id methodID, d *decoder) *amqpError {
 		return e
 	}
 
-	var multiple, requeue bool
-	switch id {
-	case basicAck:
-		multiple = bits&1 != 0
-	case basicNack:
-		multiple = bits&1 != 0
-		requeue = bits&2 != 0
-	case basicReject:
-		requeue = bits&1 != 0
-	}
+	multiple := bits&1 != 0
+	requeue := id == basicNack && bits&2 != 0
 
 	h := ch.conn.hub
 	h.mu.Lock()

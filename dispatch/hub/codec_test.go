@@ -6,7 +6,6 @@ import (
 	"errors"
 	"reflect"
 	"testing"
-	"time"
 )
 
 func TestFrameRoundTrip(t *testing.T) {
@@ -69,23 +68,22 @@ func TestTable(t *testing.T) {
 func TestContentHeader(t *testing.T) {
 	t.Parallel()
 
-	// content-type, expiration, message-id, user-id
-	flags := uint16(1<<15 | 1<<8 | 1<<7 | 1<<4)
+	// content-type, message-id, user-id
+	flags := uint16(1<<15 | 1<<7 | 1<<4)
 	e := (&encoder{}).short(classBasic).short(0).longlong(9).short(flags).shortstr("x/y").
-		shortstr("250").shortstr("m").shortstr("agent.1")
+		shortstr("m").shortstr("agent.1")
 	size, p, err := contentHeader(e.b)
-	if err != nil || size != 9 || p.userID != "agent.1" || !p.expires ||
-		p.expiration != 250*time.Millisecond || !bytes.Equal(p.raw, e.b[12:]) {
+	if err != nil || size != 9 || p.userID != "agent.1" || !bytes.Equal(p.raw, e.b[12:]) {
 		t.Errorf("%d %+v %v", size, p, err)
 	}
 
 	for name, data := range map[string][]byte{
-		"cut":           e.b[:len(e.b)-1],
-		"more":          append(bytes.Clone(e.b), 0),
-		"other class":   (&encoder{}).short(classQueue).short(0).longlong(9).short(0).b,
-		"more flags":    (&encoder{}).short(classBasic).short(0).longlong(9).short(1).b,
-		"no expiration": (&encoder{}).short(classBasic).short(0).longlong(9).short(1 << 8).shortstr("soon").b,
-		"empty":         nil,
+		"cut":         e.b[:len(e.b)-1],
+		"more":        append(bytes.Clone(e.b), 0),
+		"other class": (&encoder{}).short(classQueue).short(0).longlong(9).short(0).b,
+		"more flags":  (&encoder{}).short(classBasic).short(0).longlong(9).short(1).b,
+		"expiration":  (&encoder{}).short(classBasic).short(0).longlong(9).short(1 << 8).shortstr("250").b,
+		"empty":       nil,
 	} {
 		if _, _, err := contentHeader(data); err == nil {
 			t.Errorf("%s: no error", name)
@@ -116,7 +114,7 @@ func FuzzMethods(f *testing.F) {
 	f.Add(uint32(queueDeclare), (&encoder{}).short(0).shortstr("q").octet(0).table("x-max-length", "1").b)
 	f.Add(uint32(basicPublish), (&encoder{}).short(0).shortstr("").shortstr("q").octet(1).b)
 	f.Add(uint32(basicConsume), (&encoder{}).short(0).shortstr("q").shortstr("t").octet(0).table().b)
-	f.Add(uint32(queueBind), (&encoder{}).short(0).shortstr("q").shortstr("amq.topic").shortstr("#").octet(0).table().b)
+	f.Add(uint32(queueBind), (&encoder{}).short(0).shortstr("q").shortstr("amq.topic").shortstr("*").octet(0).table().b)
 	f.Fuzz(func(t *testing.T, id uint32, args []byte) {
 		for _, user := range []string{"orchestrator", "agent.1", "enroll.1"} {
 			ch := fuzzChannel(t, user)

@@ -1,17 +1,13 @@
 package hub
 
 import (
-	"cmp"
+	"strings"
 
 	"github.com/muster-hq/muster/dispatch/bus"
 )
 
 // lookup returns a queue unless it is exclusive to another connection. The caller holds Hub.mu.
 func (ch *channel) lookup(name string) (*queue, *amqpError) {
-	if name == "" {
-		name = ch.lastQueue
-	}
-
 	q := ch.conn.hub.queues[name]
 	if q == nil {
 		return nil, amqpErrorf(codeNotFound, "no queue '%.100s' in vhost '/'", name)
@@ -22,11 +18,6 @@ func (ch *channel) lookup(name string) (*queue, *amqpError) {
 	}
 
 	return q, nil
-}
-
-// queueName returns name, or the last declared queue if name is empty.
-func (ch *channel) queueName(name string) string {
-	return cmp.Or(name, ch.lastQueue)
 }
 
 func (ch *channel) queueDeclare(d *decoder) *amqpError {
@@ -44,7 +35,6 @@ func (ch *channel) queueDeclare(d *decoder) *amqpError {
 		return e
 	}
 
-	ch.lastQueue = q.name
 	if !a.noWait {
 		ch.send(queueDeclareOK.begin().shortstr(q.name).long(uint32(len(q.ready))).long(uint32(len(q.consumers))))
 	}
@@ -57,7 +47,7 @@ func (ch *channel) queueDeclare(d *decoder) *amqpError {
 // Hub.mu.
 func (ch *channel) findOrCreateQueue(decl queueDeclareArgs) (*queue, *amqpError) {
 	if decl.passive {
-		return ch.findQueuePassively(ch.queueName(decl.name))
+		return ch.findQueuePassively(decl.name)
 	}
 
 	h := ch.conn.hub
@@ -69,6 +59,10 @@ func (ch *channel) findOrCreateQueue(decl queueDeclareArgs) (*queue, *amqpError)
 
 	if e := ch.allow(bus.Configure, bus.ResourceQueue, decl.name, ""); e != nil {
 		return nil, e
+	}
+
+	if decl.autoDelete {
+		return nil, amqpErrorf(codeNotImplemented, "auto-delete queues")
 	}
 
 	if h.queues[decl.name] == nil {
@@ -113,11 +107,10 @@ func (ch *channel) createQueue(decl queueDeclareArgs) (*queue, *amqpError) {
 
 	h := ch.conn.hub
 	q := &queue{
-		name:       decl.name,
-		durable:    decl.durable,
-		exclusive:  decl.exclusive,
-		autoDelete: decl.autoDelete,
-		bindings:   make(map[binding]bool),
+		name:      decl.name,
+		durable:   decl.durable,
+		exclusive: decl.exclusive,
+		bindings:  make(map[binding]bool),
 		// Messages from the orchestrator are charged to the queue's share of the hub's memory.
 		payer: payer{shares: h.toAgents, path: []string{decl.name}},
 	}
@@ -154,7 +147,7 @@ func (ch *channel) checkEnrolling(a queueDeclareArgs) *amqpError {
 }
 
 // queueBind handles queue.bind. It checks that the user may write to the queue and read from the exchange. The default
-// exchange and binding arguments are not supported.
+// exchange, binding arguments and the wildcard "#" are not supported.
 func (ch *channel) queueBind(d *decoder) *amqpError {
 	bind := d.bind()
 	if e := syntaxError(d); e != nil {
@@ -165,8 +158,6 @@ func (ch *channel) queueBind(d *decoder) *amqpError {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	// In AMQP, an empty name means the last queue that was declared on this channel.
-	bind.queue = ch.queueName(bind.queue)
 	if e := ch.allow(bus.Write, bus.ResourceQueue, bind.queue, ""); e != nil {
 		return e
 	}
@@ -189,8 +180,8 @@ func (ch *channel) queueBind(d *decoder) *amqpError {
 		return e
 	}
 
-	if len(bind.args) > 0 {
-		return amqpErrorf(codeNotImplemented, "arguments of a binding")
+	if len(bind.args) > 0 || strings.Contains(bind.key, "#") {
+		return amqpErrorf(codeNotImplemented, "bindings with arguments or #")
 	}
 
 	x.bind(q, bind.key)
@@ -201,19 +192,23 @@ func (ch *channel) queueBind(d *decoder) *amqpError {
 	return nil
 }
 
-// queueDelete handles queue.delete, and responds with the number of waiting messages that were dropped. The peer can
-// make the deletion conditional on the queue having no consumers or no messages.
+// queueDelete handles queue.delete, and responds with the number of waiting messages that were dropped.
 func (ch *channel) queueDelete(d *decoder) *amqpError {
-	name, ifUnused, ifEmpty, noWait := d.queueDelete()
+	d.short() // reserved
+	name := d.shortstr()
+	options := d.octet()
 	if e := syntaxError(d); e != nil {
 		return e
+	}
+
+	if options != 0 {
+		return amqpErrorf(codeNotImplemented, "options of queue.delete")
 	}
 
 	h := ch.conn.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	name = ch.queueName(name)
 	if e := ch.allow(bus.Configure, bus.ResourceQueue, name, ""); e != nil {
 		return e
 	}
@@ -221,13 +216,8 @@ func (ch *channel) queueDelete(d *decoder) *amqpError {
 	dropped := 0
 	if h.queues[name] != nil { // as in RabbitMQ, a missing queue is not an error
 		q, e := ch.lookup(name)
-		switch {
-		case e != nil:
+		if e != nil {
 			return e
-		case ifUnused && len(q.consumers) > 0:
-			return amqpErrorf(codePreconditionFailed, "queue '%s' in vhost '/' in use", name)
-		case ifEmpty && len(q.ready) > 0:
-			return amqpErrorf(codePreconditionFailed, "queue '%s' in vhost '/' not empty", name)
 		}
 
 		dropped = h.deleteQueue(q)
@@ -239,16 +229,12 @@ func (ch *channel) queueDelete(d *decoder) *amqpError {
 		go h.disconnectDeleted(name)
 	}
 
-	if !noWait {
-		ch.send(queueDeleteOK.begin().long(uint32(dropped)))
-	}
-
+	ch.send(queueDeleteOK.begin().long(uint32(dropped)))
 	return nil
 }
 
-// exchangeDeclare handles exchange.declare. A normal declaration creates the exchange, or checks that the existing one
-// has the same properties. A passive declaration only checks that the exchange exists, and requires the write
-// permission so that users cannot probe for names.
+// exchangeDeclare handles exchange.declare. It creates the exchange, or checks that the existing one has the same
+// properties.
 func (ch *channel) exchangeDeclare(d *decoder) *amqpError {
 	decl := d.exchangeDeclare()
 	if e := syntaxError(d); e != nil {
@@ -259,24 +245,11 @@ func (ch *channel) exchangeDeclare(d *decoder) *amqpError {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	existing := h.exchanges[decl.name]
-	if decl.passive {
-		if e := ch.allow(bus.Write, bus.ResourceExchange, decl.name, ""); e != nil {
-			return e
-		}
-
-		if existing == nil {
-			return amqpErrorf(codeNotFound, "no exchange '%.100s' in vhost '/'", decl.name)
-		}
-	} else if e := ch.createExchange(existing, decl); e != nil {
+	if e := ch.createExchange(h.exchanges[decl.name], decl); e != nil {
 		return e
 	}
 
-	// With the no-wait flag, the peer expects no response.
-	if !decl.noWait {
-		ch.send(exchangeDeclareOK.begin())
-	}
-
+	ch.send(exchangeDeclareOK.begin())
 	return nil
 }
 
@@ -293,18 +266,17 @@ func (ch *channel) createExchange(x *exchange, a exchangeDeclareArgs) *amqpError
 		return amqpErrorf(codeAccessRefused, "operation not permitted on the default exchange")
 	case a.kind != kindDirect && a.kind != kindTopic && a.kind != kindFanout:
 		return amqpErrorf(codeCommandInvalid, "unknown exchange type '%.40s'", a.kind)
-	case a.internal || len(a.args) > 0:
-		return amqpErrorf(codeNotImplemented, "internal exchanges and arguments of exchanges")
+	case a.hasOptions || len(a.args) > 0:
+		return amqpErrorf(codeNotImplemented, "options and arguments of exchanges")
 	case x == nil && isReserved(a.name):
 		return amqpErrorf(codeAccessRefused, "exchange name '%.100s' contains reserved prefix 'amq.*'", a.name)
 	case x == nil:
-		ch.conn.hub.exchanges[a.name] = newExchange(a.name, a.kind, a.durable, a.autoDelete)
+		ch.conn.hub.exchanges[a.name] = newExchange(a.name, a.kind, a.durable)
 	case x.kind != a.kind:
 		return amqpErrorf(codePreconditionFailed,
 			"inequivalent arg 'type' for exchange '%s' in vhost '/': received '%s' but current is '%s'", a.name, a.kind, x.kind)
-	case x.durable != a.durable || x.autoDelete != a.autoDelete:
-		return amqpErrorf(codePreconditionFailed,
-			"inequivalent arg 'durable' or 'auto_delete' for exchange '%s' in vhost '/'", a.name)
+	case x.durable != a.durable:
+		return amqpErrorf(codePreconditionFailed, "inequivalent arg 'durable' for exchange '%s' in vhost '/'", a.name)
 	}
 
 	return nil

@@ -158,7 +158,7 @@ func New(cfg Config) *Hub {
 		"amq.fanout": kindFanout,
 		"amq.topic":  kindTopic,
 	} {
-		h.exchanges[name] = newExchange(name, kind, true, false) // durable, and never deleted automatically
+		h.exchanges[name] = newExchange(name, kind, true)
 	}
 
 	return h
@@ -311,32 +311,26 @@ const sweepInterval = 2 * time.Second
 // sweep drops expired messages and disconnects deleted users, or all agents if Config.TurnAway says so, every
 // sweepInterval until ctx ends. Each listener runs it, so a round is skipped if another listener has just made one.
 func (h *Hub) sweep(ctx context.Context) {
-	ticker := time.NewTicker(sweepInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case now := <-ticker.C:
-			h.mu.Lock()
-			if now.Sub(h.swept) < sweepInterval*3/4 {
-				h.mu.Unlock()
-				continue
-			}
-
-			h.swept = now
-			for _, q := range h.queues {
-				h.expire(q, now)
-			}
-
-			users := slices.Collect(maps.Keys(h.users))
+	for sleep.For(ctx, sweepInterval) {
+		now := time.Now()
+		h.mu.Lock()
+		if now.Sub(h.swept) < sweepInterval*3/4 {
 			h.mu.Unlock()
-			if h.cfg.TurnAway() {
-				h.disconnectAgents()
-			}
-
-			h.disconnectDeleted(users...)
+			continue
 		}
+
+		h.swept = now
+		for _, q := range h.queues {
+			h.expire(q, now)
+		}
+
+		users := slices.Collect(maps.Keys(h.users))
+		h.mu.Unlock()
+		if h.cfg.TurnAway() {
+			h.disconnectAgents()
+		}
+
+		h.disconnectDeleted(users...)
 	}
 }
 
@@ -422,41 +416,4 @@ func (h *Hub) Stats() Stats {
 	}
 
 	return s
-}
-
-// limiter limits the rate of events. A burst of one second's events is allowed.
-type limiter struct {
-	mu   sync.Mutex
-	gap  time.Duration
-	next time.Time
-}
-
-func newLimiter(perSecond float64) *limiter {
-	return &limiter{gap: time.Duration(float64(time.Second) / perSecond)}
-}
-
-// wait reserves the next free time slot and sleeps until it starts. If that slot is more than maxWait away, it returns
-// false immediately and reserves nothing. It also returns false if ctx ends first.
-func (l *limiter) wait(ctx context.Context, maxWait time.Duration) bool {
-	l.mu.Lock()
-	now := time.Now()
-
-	// Unused slots are saved up for at most one second, which bounds the burst.
-	if earliest := now.Add(-time.Second); l.next.Before(earliest) {
-		l.next = earliest
-	}
-
-	slot := l.next
-	if slot.Sub(now) > maxWait {
-		l.mu.Unlock()
-		return false
-	}
-
-	l.next = slot.Add(l.gap)
-	l.mu.Unlock()
-	if d := slot.Sub(now); d > 0 {
-		return sleep.For(ctx, d)
-	}
-
-	return true
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/dispatch/bus"
+	"github.com/muster-hq/muster/internal/limits"
 )
 
 // classTx is the AMQP class of transactions, which the hub does not implement.
@@ -135,13 +136,15 @@ func TestAssemblingIsBounded(t *testing.T) {
 	}
 }
 
-func TestLimiter(t *testing.T) {
+func TestLoginRate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := newLimiter(10)
+		bounds := limits.Default()
+		bounds.LoginsPerSecond = 10
+		l := newLoginQueue(bounds)
 		start := time.Now()
 		for range 25 {
-			if !l.wait(t.Context(), time.Minute) {
+			if !l.wait(t.Context(), "", "192.0.2.1", time.Minute) {
 				t.Fatal("refused")
 			}
 		}
@@ -151,13 +154,13 @@ func TestLimiter(t *testing.T) {
 			t.Errorf("25 events at 10 per second took %s", d)
 		}
 
-		if l.wait(t.Context(), 50*time.Millisecond) {
+		if l.wait(t.Context(), "", "192.0.2.1", 50*time.Millisecond) {
 			t.Error("an event was allowed too early")
 		}
 
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if l.wait(ctx, time.Minute) {
+		if l.wait(ctx, "", "192.0.2.1", time.Minute) {
 			t.Error("wait ignored the end of the context")
 		}
 	})
@@ -208,7 +211,7 @@ func TestSilentConnectionsOfOneNetworkGiveWay(t *testing.T) {
 }
 
 func BenchmarkRoute(b *testing.B) {
-	x := newExchange("x", kindDirect, true, false)
+	x := newExchange("x", kindDirect, true)
 	for i := range 5000 {
 		q := &queue{bindings: make(map[binding]bool)}
 		x.bind(q, strconv.Itoa(i))
@@ -230,10 +233,34 @@ func TestMethodsThatMusterNeverSendsAreNotImplemented(t *testing.T) {
 		"queue.purge":         classQueue<<16 | 30,
 		"queue.unbind":        classQueue<<16 | 50,
 		"basic.get":           classBasic<<16 | 70,
+		"basic.reject":        classBasic<<16 | 90,
 		"basic.recover-async": classBasic<<16 | 100,
 		"basic.recover":       classBasic<<16 | 110,
 	} {
 		if e := ch.method(id, &decoder{}); e == nil || e.code != codeNotImplemented {
+			t.Errorf("%s: %v", name, e)
+		}
+	}
+}
+
+func TestOptionsThatMusterNeverSendsAreNotImplemented(t *testing.T) {
+	t.Parallel()
+	named := func(name string) *encoder { return (&encoder{}).short(0).shortstr(name) }
+	for name, c := range map[string]struct {
+		id   methodID
+		args *encoder
+	}{
+		"passive exchange":     {exchangeDeclare, named("new").shortstr(kindDirect).octet(1).table()},
+		"auto-delete exchange": {exchangeDeclare, named("new").shortstr(kindDirect).octet(4).table()},
+		"auto-delete queue":    {queueDeclare, named("new").octet(8).table()},
+		"wildcard #":           {queueBind, named("agent.1").shortstr("amq.topic").shortstr("a.#").octet(0).table()},
+		"delete if unused":     {queueDelete, named("agent.1").octet(1)},
+		"delete if empty":      {queueDelete, named("agent.1").octet(2)},
+		"exclusive consumer":   {basicConsume, named("agent.1").shortstr("").octet(4).table()},
+		"global prefetch":      {basicQos, (&encoder{}).long(0).short(1).bit(true)},
+	} {
+		ch := fuzzChannel(t, bus.UserOrchestrator)
+		if e := ch.method(c.id, &decoder{b: c.args.b}); e == nil || e.code != codeNotImplemented {
 			t.Errorf("%s: %v", name, e)
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/limits"
@@ -27,13 +29,13 @@ type loginQueue struct {
 	places        *limits.Shares
 	addresses     *limits.Slots // one connection of each address in an organization waits for the organization's slot
 	organizations *limits.Slots
-	rate          *limiter
+	rate          *rate.Limiter // allows a burst of one second's logins
 }
 
 func newLoginQueue(l limits.Limits) *loginQueue {
 	return &loginQueue{
 		places:        limits.NewShares(l.SilentConnections),
-		rate:          newLimiter(l.LoginsPerSecond),
+		rate:          rate.NewLimiter(rate.Limit(l.LoginsPerSecond), 1+int(l.LoginsPerSecond)),
 		addresses:     limits.NewSlots(math.MaxInt, 1, math.MaxInt),
 		organizations: limits.NewSlots(1, 1, math.MaxInt),
 	}
@@ -73,8 +75,10 @@ func (q *loginQueue) wait(ctx context.Context, organization, address string, max
 	// login per pass through the scheduler, so logins slow down automatically under load.
 	runtime.Gosched()
 
-	// Use ctx rather than waitCtx, which has almost expired after a long queue.
-	return q.rate.wait(ctx, maxWait)
+	// Start a new timeout, because waitCtx has almost expired after a long queue.
+	rateCtx, cancelRate := context.WithTimeout(ctx, maxWait)
+	defer cancelRate()
+	return q.rate.Wait(rateCtx) == nil
 }
 
 // waitForLoginSlot blocks until the hub's rate limit on logins lets the connection start its handshake, and then

@@ -2,8 +2,6 @@ package hub
 
 import (
 	"fmt"
-	"strconv"
-	"time"
 )
 
 // Classes of methods.
@@ -54,7 +52,6 @@ const (
 	basicReturn       methodID = classBasic<<16 | 50
 	basicDeliver      methodID = classBasic<<16 | 60
 	basicAck          methodID = classBasic<<16 | 80
-	basicReject       methodID = classBasic<<16 | 90
 	basicNack         methodID = classBasic<<16 | 120
 	confirmSelect     methodID = classConfirm<<16 | 10
 	confirmSelectOK   methodID = classConfirm<<16 | 11
@@ -138,9 +135,10 @@ func amqpErrorf(code uint16, format string, args ...any) *amqpError {
 // Arguments of methods.
 type (
 	exchangeDeclareArgs struct {
-		name, kind                                     string
-		passive, durable, autoDelete, internal, noWait bool
-		args                                           table
+		name, kind string
+		durable    bool
+		hasOptions bool // passive, auto-delete, internal or no-wait
+		args       table
 	}
 	queueDeclareArgs struct {
 		name                                            string
@@ -153,9 +151,10 @@ type (
 		args                 table
 	}
 	consumeArgs struct {
-		queue, tag                        string
-		noLocal, noAck, exclusive, noWait bool
-		args                              table
+		queue, tag string
+		noAck      bool
+		hasOptions bool // no-local, exclusive or no-wait
+		args       table
 	}
 	publishArgs struct {
 		exchange, key        string
@@ -168,11 +167,8 @@ func (d *decoder) exchangeDeclare() (a exchangeDeclareArgs) {
 	a.name = d.shortstr()
 	a.kind = d.shortstr()
 	bits := d.octet()
-	a.passive = bits&1 != 0
 	a.durable = bits&2 != 0
-	a.autoDelete = bits&4 != 0
-	a.internal = bits&8 != 0
-	a.noWait = bits&16 != 0
+	a.hasOptions = bits&^2 != 0
 	a.args = d.table()
 	return a
 }
@@ -205,10 +201,8 @@ func (d *decoder) consume() (a consumeArgs) {
 	a.queue = d.shortstr()
 	a.tag = d.shortstr()
 	bits := d.octet()
-	a.noLocal = bits&1 != 0
 	a.noAck = bits&2 != 0
-	a.exclusive = bits&4 != 0
-	a.noWait = bits&8 != 0
+	a.hasOptions = bits&^2 != 0
 	a.args = d.table()
 	return a
 }
@@ -223,19 +217,10 @@ func (d *decoder) publish() (a publishArgs) {
 	return a
 }
 
-func (d *decoder) queueDelete() (name string, ifUnused, ifEmpty, noWait bool) {
-	d.short()
-	name = d.shortstr()
-	bits := d.octet()
-	return name, bits&1 != 0, bits&2 != 0, bits&4 != 0
-}
-
 // properties are the properties of a message that the hub uses.
 type properties struct {
-	raw        []byte // all properties, passed on unchanged
-	userID     string
-	expiration time.Duration // 0: none
-	expires    bool
+	raw    []byte // all properties, passed on unchanged
+	userID string
 }
 
 // contentHeader decodes the header frame that follows basic.publish, and returns the size of the message body and the
@@ -271,8 +256,7 @@ func contentHeader(payload []byte) (size uint64, p properties, err error) {
 }
 
 // properties decodes the properties of a message. Each bit of flags, from the highest down, says whether one property
-// is present. The hub only needs the expiration and the user id, which it stores in p, and skips the rest according to
-// their types.
+// is present. The hub only needs the user id, which it stores in p, and skips the rest according to their types.
 func (d *decoder) properties(flags uint16, p *properties) {
 	for bit := 15; bit >= 2; bit-- {
 		if flags&(1<<bit) == 0 {
@@ -284,15 +268,8 @@ func (d *decoder) properties(flags uint16, p *properties) {
 			d.table()
 		case 12, 11: // delivery mode, priority
 			d.octet()
-		case 8: // expiration in milliseconds, as a decimal string
-			text := d.shortstr()
-			ms, err := strconv.ParseUint(text, 10, 32)
-			if err != nil && d.err == nil {
-				d.fail(amqpErrorf(codePreconditionFailed, "invalid expiration %q", text))
-			}
-
-			p.expiration = time.Duration(ms) * time.Millisecond
-			p.expires = true
+		case 8:
+			d.fail(amqpErrorf(codeNotImplemented, "expiration of a single message"))
 		case 6: // timestamp
 			d.longlong()
 		case 4:

@@ -153,8 +153,6 @@ func (ch *channel) complete(in *incoming) {
 		props:    in.props.raw,
 		body:     in.body,
 		payer:    ch.conn.payer,
-		ttl:      in.props.expiration,
-		hasTTL:   in.props.expires,
 	}
 
 	h := ch.conn.hub
@@ -229,7 +227,7 @@ func (h *Hub) targets(m *message) []*queue {
 		return x.route(m.key)
 	}
 
-	return nil // deleted after basic.publish
+	return nil
 }
 
 // enqueueAll adds a message to each of the queues. In tests, Config.Fault can instead lose, duplicate or delay the
@@ -265,8 +263,8 @@ func (h *Hub) enqueueAll(m *message, queues []*queue) {
 }
 
 // consume handles basic.consume, which subscribes the channel to a queue, and starts delivering the waiting messages.
-// It requires the read permission. It fails if the consumer tag is already in use on the channel, if the queue has too
-// many consumers, or if an exclusive consumer would have to share the queue.
+// It requires the read permission. It fails if the consumer tag is already in use on the channel, or if the queue has
+// too many consumers.
 func (ch *channel) consume(d *decoder) *amqpError {
 	args := d.consume()
 	if e := syntaxError(d); e != nil {
@@ -277,8 +275,6 @@ func (ch *channel) consume(d *decoder) *amqpError {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	// In AMQP, an empty name means the last queue that was declared on this channel.
-	args.queue = ch.queueName(args.queue)
 	if e := ch.allow(bus.Read, bus.ResourceQueue, args.queue, ""); e != nil {
 		return e
 	}
@@ -299,25 +295,21 @@ func (ch *channel) consume(d *decoder) *amqpError {
 	case !ch.conn.trusted && len(q.consumers) >= h.cfg.Limits.ConsumersPerQueue:
 		return amqpErrorf(codePreconditionFailed, "queue '%s' has too many consumers: the limit is %d",
 			q.name, h.cfg.Limits.ConsumersPerQueue)
-	// An exclusive consumer is always the only one, so checking the first is enough.
-	case len(q.consumers) > 0 && (args.exclusive || q.consumers[0].exclusive):
-		return amqpErrorf(codeAccessRefused, "queue '%s' in vhost '/' in exclusive use", q.name)
+	case args.hasOptions:
+		return amqpErrorf(codeNotImplemented, "options of basic.consume other than no-ack")
 	}
 
 	subscriber := &consumer{
-		tag:       args.tag,
-		ch:        ch,
-		queue:     q,
-		noAck:     args.noAck,
-		exclusive: args.exclusive,
-		prefetch:  ch.consumerPrefetch,
+		tag:      args.tag,
+		ch:       ch,
+		queue:    q,
+		noAck:    args.noAck,
+		prefetch: ch.prefetch,
 	}
 
 	ch.consumers[args.tag] = subscriber
 	q.consumers = append(q.consumers, subscriber)
-	if !args.noWait {
-		ch.send(basicConsumeOK.begin().shortstr(args.tag))
-	}
+	ch.send(basicConsumeOK.begin().shortstr(args.tag))
 
 	// Deliver only after consume-ok, which tells the peer the tag that the deliveries carry.
 	h.deliver(q)

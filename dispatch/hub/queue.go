@@ -3,7 +3,6 @@ package hub
 import (
 	"cmp"
 	"maps"
-	"math"
 	"reflect"
 	"slices"
 	"strings"
@@ -25,8 +24,6 @@ type message struct {
 	props         []byte // as in the content header
 	body          []byte
 	payer         *payer // nil for messages from the orchestrator
-	ttl           time.Duration
-	hasTTL        bool
 }
 
 // messageOverhead is what a message counts in addition to its properties and body: the hub's own data about it.
@@ -43,20 +40,19 @@ type entry struct {
 }
 
 type exchange struct {
-	name, kind          string
-	durable, autoDelete bool
-	bindings            map[string]map[*queue]bool // by routing key or pattern
-	patterns            map[string][]string        // words of the patterns of a topic exchange
+	name, kind string
+	durable    bool
+	bindings   map[string]map[*queue]bool // by routing key or pattern
+	patterns   map[string][]string        // words of the patterns of a topic exchange
 }
 
-func newExchange(name, kind string, durable, autoDelete bool) *exchange {
+func newExchange(name, kind string, durable bool) *exchange {
 	return &exchange{
-		name:       name,
-		kind:       kind,
-		durable:    durable,
-		autoDelete: autoDelete,
-		bindings:   make(map[string]map[*queue]bool),
-		patterns:   make(map[string][]string),
+		name:     name,
+		kind:     kind,
+		durable:  durable,
+		bindings: make(map[string]map[*queue]bool),
+		patterns: make(map[string][]string),
 	}
 }
 
@@ -83,70 +79,24 @@ func (e *exchange) unbind(q *queue, key string) {
 // route returns the queues that receive a message with this routing key, each at most once. A direct exchange matches
 // the key exactly, a topic exchange matches it against wildcard patterns, and a fanout exchange ignores it.
 func (e *exchange) route(key string) []*queue {
-	var matched map[*queue]bool
-	switch e.kind {
-	case kindDirect:
-		matched = e.bindings[key]
-	case kindFanout:
-		matched = make(map[*queue]bool)
-		for _, bound := range e.bindings {
-			merge(matched, bound)
-		}
-	case kindTopic:
-		matched = make(map[*queue]bool)
-		words := strings.Split(key, ".")
-		for pattern, bound := range e.bindings {
-			if matchTopic(e.patterns[pattern], words) {
-				merge(matched, bound)
-			}
+	if e.kind == kindDirect {
+		return slices.Collect(maps.Keys(e.bindings[key]))
+	}
+
+	matched := make(map[*queue]bool)
+	words := strings.Split(key, ".")
+	for pattern, bound := range e.bindings {
+		if e.kind == kindFanout || matchTopic(e.patterns[pattern], words) {
+			maps.Copy(matched, bound)
 		}
 	}
 
 	return slices.Collect(maps.Keys(matched))
 }
 
-func merge(into, from map[*queue]bool) {
-	for q := range from {
-		into[q] = true
-	}
-}
-
-// matchTopic reports whether the words of a routing key match a topic pattern, in which "*" stands for exactly one word
-// and "#" for zero or more.
-//
-// It simulates a nondeterministic automaton: reached[i] is true if the words so far can match pattern[:i]. Unlike
-// backtracking, this takes time proportional to len(pattern)*len(words) for any pattern.
+// matchTopic reports whether the words of a routing key match a topic pattern, in which "*" stands for one word.
 func matchTopic(pattern, words []string) bool {
-	reached := make([]bool, len(pattern)+1)
-	reached[0] = true
-
-	// A "#" can match no words, so reaching it also reaches the position after it.
-	skipHashes := func() {
-		for i, p := range pattern {
-			if reached[i] && p == "#" {
-				reached[i+1] = true
-			}
-		}
-	}
-
-	skipHashes()
-	for _, w := range words {
-		next := make([]bool, len(pattern)+1)
-		for i, p := range pattern {
-			switch {
-			case !reached[i]:
-			case p == "#":
-				next[i] = true
-			case p == "*" || p == w:
-				next[i+1] = true
-			}
-		}
-
-		reached = next
-		skipHashes()
-	}
-
-	return reached[len(pattern)]
+	return slices.EqualFunc(pattern, words, func(want, word string) bool { return want == "*" || want == word })
 }
 
 type binding struct {
@@ -156,13 +106,13 @@ type binding struct {
 
 // queue contains ready messages, ordered by seq.
 type queue struct {
-	name                           string
-	durable, exclusive, autoDelete bool
-	args                           table
-	owner                          *conn // of an exclusive queue
-	maxLength                      int64 // -1: no limit
-	ttl                            time.Duration
-	hasTTL                         bool
+	name               string
+	durable, exclusive bool
+	args               table
+	owner              *conn // of an exclusive queue
+	maxLength          int64 // -1: no limit
+	ttl                time.Duration
+	hasTTL             bool
 
 	ready     []entry
 	bytes     int            // size of the ready and unacknowledged messages
@@ -177,13 +127,12 @@ type queue struct {
 }
 
 type consumer struct {
-	tag       string
-	ch        *channel
-	queue     *queue
-	noAck     bool
-	exclusive bool
-	prefetch  int // 0: only the channel's limit
-	unacked   int
+	tag      string
+	ch       *channel
+	queue    *queue
+	noAck    bool
+	prefetch int // 0: only Limits.UnackedMessages applies
+	unacked  int
 }
 
 // setArgs validates and applies the optional arguments of a queue declaration. Unsupported arguments are refused rather
@@ -240,8 +189,6 @@ func (q *queue) difference(a queueDeclareArgs) string {
 	switch {
 	case q.durable != a.durable:
 		return "durable"
-	case q.autoDelete != a.autoDelete:
-		return "auto_delete"
 	case q.exclusive != a.exclusive:
 		return "exclusive"
 	case len(q.args)+len(a.args) > 0 && !reflect.DeepEqual(q.args, a.args):
@@ -317,8 +264,8 @@ func (q *queue) pop() entry {
 }
 
 // enqueue appends a message to a queue and delivers what the consumers can take. The message is dropped if it exceeds a
-// memory limit. It expires after its own TTL or the queue's, whichever is shorter. If the queue is still too long after
-// the delivery, its oldest messages are dropped. The caller holds Hub.mu.
+// memory limit. If the queue is still too long after the delivery, its oldest messages are dropped. The caller holds
+// Hub.mu.
 func (h *Hub) enqueue(q *queue, m *message) {
 	// Nothing would ever release the memory charge of a message in a deleted queue.
 	if q.deleted {
@@ -330,18 +277,10 @@ func (h *Hub) enqueue(q *queue, m *message) {
 		return
 	}
 
-	now := time.Now()
 	e := entry{msg: m, seq: q.nextSeq}
 	q.nextSeq++
-	ttl := q.ttl
-	hasTTL := q.hasTTL
-	if m.hasTTL && (!hasTTL || m.ttl < ttl) {
-		ttl = m.ttl
-		hasTTL = true
-	}
-
-	if hasTTL {
-		e.expires = now.Add(ttl)
+	if q.hasTTL {
+		e.expires = time.Now().Add(q.ttl)
 	}
 
 	q.ready = append(q.ready, e)
@@ -424,26 +363,15 @@ func (c *consumer) canReceive() bool {
 		return false
 	}
 
-	limit := c.ch.conn.hub.cfg.Limits.UnackedMessages
-	if c.ch.conn.trusted {
-		limit = math.MaxInt
-	}
-
-	if c.ch.prefetch > 0 {
-		limit = min(limit, c.ch.prefetch)
-	}
-
-	return len(c.ch.unacked) < limit && !c.ch.conn.out.isFull()
+	hasRoom := c.ch.conn.trusted || len(c.ch.unacked) < c.ch.conn.hub.cfg.Limits.UnackedMessages
+	return hasRoom && !c.ch.conn.out.isFull()
 }
 
-// removeConsumer removes a consumer from its queue, and an auto-delete queue with its last consumer.
+// removeConsumer removes a consumer from its queue.
 func (h *Hub) removeConsumer(c *consumer) {
 	q := c.queue
 	q.consumers = slices.DeleteFunc(q.consumers, func(o *consumer) bool { return o == c })
 	delete(c.ch.consumers, c.tag)
-	if q.autoDelete && len(q.consumers) == 0 {
-		h.deleteQueue(q)
-	}
 }
 
 // deleteQueue removes a queue with its bindings and consumers, and returns the number of waiting messages that it
@@ -462,7 +390,6 @@ func (h *Hub) deleteQueue(q *queue) int {
 
 	for b := range q.bindings {
 		b.exchange.unbind(q, b.key)
-		h.deleteIfUnused(b.exchange)
 	}
 
 	for _, c := range q.consumers {
@@ -481,13 +408,6 @@ func (h *Hub) deleteQueue(q *queue) int {
 	q.consumers = nil
 	q.ready = nil
 	return n
-}
-
-// deleteIfUnused deletes an auto-delete exchange without bindings.
-func (h *Hub) deleteIfUnused(e *exchange) {
-	if e.autoDelete && len(e.bindings) == 0 {
-		delete(h.exchanges, e.name)
-	}
 }
 
 // dropChannel removes a channel's consumers and requeues its unacknowledged messages.
