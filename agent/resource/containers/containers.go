@@ -229,23 +229,14 @@ func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string))
 		byUnit[unitName(id)] = id
 	}
 
-	changedAll := func() {
-		for _, id := range ids {
-			changed(id)
-		}
-	}
-
-	ctx, stop := context.WithCancel(ctx)
-	ended := make(chan error)
-	go func() { ended <- c.paths.Watch(ctx, c.editor.Machine, ids, changed) }()
-	go func() { ended <- firewall.WatchRules(ctx, changedAll, "netavark\x00", "NETAVARK") }()
-	go func() {
-		ended <- c.units.Watch(ctx, slices.Collect(maps.Keys(byUnit)), func(unit string) { changed(byUnit[unit]) })
-	}()
-
-	err := <-ended
-	stop()
-	return errors.Join(err, <-ended, <-ended)
+	all := resource.ReportAll(ids, changed)
+	return resource.WatchTogether(ctx,
+		func(ctx context.Context) error { return c.paths.Watch(ctx, c.editor.Machine, ids, changed) },
+		func(ctx context.Context) error { return firewall.WatchRules(ctx, all, "netavark\x00", "NETAVARK") },
+		func(ctx context.Context) error {
+			return c.units.Watch(ctx, slices.Collect(maps.Keys(byUnit)), func(unit string) { changed(byUnit[unit]) })
+		},
+	)
 }
 
 // SELinux implements resource.FileOwner.

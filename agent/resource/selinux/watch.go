@@ -2,12 +2,12 @@ package selinux
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"os"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/sys"
 )
 
 // policyGroup is SELNLGRP_AVC, the netlink group to which the kernel announces a new policy or a changed boolean.
@@ -27,49 +27,13 @@ func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string))
 		}
 	}
 
-	all := func() {
-		for _, id := range ids {
-			changed(id)
-		}
-	}
-
-	ctx, cancel := context.WithCancel(ctx)
-	ended := make(chan error)
-	go func() { ended <- watchPolicy(ctx, all) }()
-	go func() { ended <- c.sys.Watch(ctx, paths, func(name string) { changed("path#" + name) }) }()
-
-	err := <-ended
-	cancel()
-	return errors.Join(err, <-ended)
-}
-
-func watchPolicy(ctx context.Context, changed func()) error {
-	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_SELINUX)
-	if err != nil {
-		return fmt.Errorf("open a netlink socket: %w", err)
-	}
-
-	socket := os.NewFile(uintptr(fd), "netlink")
-	defer socket.Close()
-
-	if err := unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: policyGroup}); err != nil {
-		return fmt.Errorf("subscribe to changes of the SELinux policy: %w", err)
-	}
-
-	// Closing the socket interrupts the Read below.
-	defer context.AfterFunc(ctx, func() { socket.Close() })()
-
-	buffer := make([]byte, 4096)
-	for {
-		_, err := socket.Read(buffer)
-		if ctx.Err() != nil {
-			return nil
-		}
-
-		if err != nil && !errors.Is(err, unix.ENOBUFS) {
-			return fmt.Errorf("watch the SELinux policy: %w", err)
-		}
-
-		changed()
-	}
+	all := resource.ReportAll(ids, changed)
+	return resource.WatchTogether(ctx,
+		func(ctx context.Context) error {
+			return sys.WatchNetlink(ctx, "the SELinux policy", unix.NETLINK_SELINUX, policyGroup, func([]byte) { all() })
+		},
+		func(ctx context.Context) error {
+			return c.sys.Watch(ctx, paths, func(name string) { changed("path#" + name) })
+		},
+	)
 }

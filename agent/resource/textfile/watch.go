@@ -2,7 +2,6 @@ package textfile
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 
@@ -20,13 +19,10 @@ func (c *Type[A]) Watch(ctx context.Context, ids []string, changed func(id strin
 		return c.watchFiles(ctx, ids, changed)
 	}
 
-	ctx, stop := context.WithCancel(ctx)
-	result := make(chan error)
-	go func() { result <- live.Watch(ctx, ids, changed) }()
-	go func() { result <- c.watchFiles(ctx, ids, changed) }()
-	err := <-result
-	stop()
-	return errors.Join(err, <-result)
+	return resource.WatchTogether(ctx,
+		func(ctx context.Context) error { return live.Watch(ctx, ids, changed) },
+		func(ctx context.Context) error { return c.watchFiles(ctx, ids, changed) },
+	)
 }
 
 // watchFiles watches the files of the resources. It starts over whenever a resource moves to another file, for example
