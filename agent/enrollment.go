@@ -206,14 +206,13 @@ var errNoEnrollResponse = errors.New("no response to the enrollment")
 func (s *State) awaitEnrollResponse(
 	ctx context.Context, o EnrollOptions, responses <-chan bus.Delivery,
 ) (*Identity, error) {
-	timer := time.NewTimer(jitter(enrollRetry))
-	defer timer.Stop()
+	timeout := time.After(jitter(enrollRetry))
 
 	for {
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
-		case <-timer.C:
+		case <-timeout:
 			return nil, errNoEnrollResponse
 		case delivery, ok := <-responses:
 			if !ok {

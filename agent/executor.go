@@ -255,15 +255,12 @@ func (ex *execution) load(ctx context.Context, allowChecks func()) error {
 
 		allowChecks() // nothing of the order has begun
 		a.outbox.fetch(wire.Fetch{Agent: a.identity.Agent, Order: ex.order.ID, Missing: missing})
-		timer := time.NewTimer(jitter(wait))
 		select {
 		case <-ctx.Done():
-			timer.Stop()
 			return errStopping
 		case <-changed:
-			timer.Stop()
 			wait = resendMin
-		case <-timer.C:
+		case <-time.After(jitter(wait)):
 			wait = min(2*wait, resendMax)
 		}
 	}

@@ -284,14 +284,11 @@ func (o *outbox) waitUntil(ctx context.Context, next time.Time) error {
 		next = time.Now().Add(resendMax)
 	}
 
-	timer := time.NewTimer(time.Until(next))
-	defer timer.Stop()
-
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-o.wake:
-	case <-timer.C:
+	case <-time.After(time.Until(next)):
 	}
 
 	return nil

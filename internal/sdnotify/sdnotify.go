@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const sendTimeout = 5 * time.Second
@@ -43,15 +45,7 @@ func (s *Service) Ready(status string) {
 }
 
 func (s *Service) feedWatchdog(ctx context.Context, interval time.Duration) {
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-
+	for sleep.For(ctx, interval) {
 		if probe := s.probe.Load(); probe != nil {
 			(*probe)()
 		}

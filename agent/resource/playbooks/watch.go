@@ -134,14 +134,11 @@ func (c *Type) schedule(ctx context.Context, ids []string, changed func(id strin
 		}
 
 		// Timers don't advance while the machine is suspended, so don't trust one for long.
-		timer := time.NewTimer(min(wait, time.Hour))
 		select {
 		case <-ctx.Done():
 		case <-wake:
-		case <-timer.C:
+		case <-time.After(min(wait, time.Hour)):
 		}
-
-		timer.Stop()
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/godbus/dbus/v5"
+
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 const (
@@ -211,18 +213,14 @@ func (b *bus) jobGone(ctx context.Context, job dbus.ObjectPath) (bool, error) {
 
 // unitWithoutJob waits until no job is running for the unit and returns it.
 func (b *bus) unitWithoutJob(ctx context.Context, name string) (unit, error) {
-	poll := time.NewTicker(jobPoll / 10)
-	defer poll.Stop()
 	for {
 		u, err := b.unit(ctx, name)
 		if err != nil || u.job == 0 {
 			return u, err
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, jobPoll/10) {
 			return u, fmt.Errorf("wait for the job of %s: %w", name, ctx.Err())
-		case <-poll.C:
 		}
 	}
 }
