@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/drivers"
-	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // Subject is a driver under test, together with what it needs to create machines.
@@ -132,22 +132,23 @@ func (s Subject) destroyAtEnd(t T, c drivers.Call) {
 // waitForState polls a machine until it has the state want, and fails the test after s.Timeout.
 func (s Subject) waitForState(t T, key, handle string, want drivers.State) {
 	t.Helper()
-	err := poll.Wait(t.Context(), fmt.Sprintf("machine %s to be %s", key, want),
-		s.Timeout, func(ctx context.Context) (bool, error) {
-			m, err := s.Driver.Status(ctx, s.call(key, handle))
-			if err != nil {
-				return true, err
-			}
+	ctx, cancel := context.WithTimeout(t.Context(), s.Timeout)
+	defer cancel()
 
-			if m.State != want {
-				return true, fmt.Errorf("it is %s", m.State)
-			}
-
-			return true, nil
-		})
-	if err != nil {
-		t.Fatalf("%v", err)
+	var problem error
+	for range sleep.Every(ctx, 100*time.Millisecond) {
+		m, err := s.Driver.Status(ctx, s.call(key, handle))
+		switch {
+		case err == nil && m.State == want:
+			return
+		case err == nil:
+			problem = fmt.Errorf("it is %s", m.State)
+		case ctx.Err() == nil: // an error that the timeout caused would hide the more useful one before it
+			problem = err
+		}
 	}
+
+	t.Fatalf("waited %s for machine %s to be %s: %v", s.Timeout, key, want, cmp.Or(problem, ctx.Err()))
 }
 
 // create checks that Create is idempotent: repeating it with the same key returns the same machine and creates no
