@@ -119,15 +119,7 @@ func cutExponent(s string) (mantissa string, exponent int, err error) {
 	return s[:i], exponent, nil
 }
 
-func allDigits(s string) bool {
-	for _, c := range s {
-		if c < '0' || c > '9' {
-			return false
-		}
-	}
-
-	return s != ""
-}
+func allDigits(s string) bool { return s != "" && strings.TrimLeft(s, "0123456789") == "" }
 
 // isTooLong reports whether d has too many digits. A decimal digit takes about 10/3 bits.
 func (d decimal) isTooLong() bool {

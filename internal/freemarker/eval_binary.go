@@ -11,10 +11,7 @@ func utf16Of(s string) []uint16 { return utf16.Encode([]rune(s)) }
 // utf16Length is the length of s in UTF-16 units.
 func utf16Length(s string) (n int) {
 	for _, c := range s {
-		n++
-		if c > 0xFFFF {
-			n++
-		}
+		n += utf16.RuneLen(c)
 	}
 
 	return n

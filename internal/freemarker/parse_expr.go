@@ -317,16 +317,24 @@ func (e *exprParser) postfix(x expr) expr {
 	}
 }
 
-// inner reads an expression inside brackets, where blanks do not end it.
-func (e *exprParser) inner() expr {
+// enterBrackets lets expressions continue after spaces, which end them elsewhere in a macro call. Call leave after the
+// closing bracket.
+func (e *exprParser) enterBrackets() (leave func()) {
 	narrow := e.narrow
 	tight := e.tight
 	e.narrow = false
 	e.tight = false
-	x := e.expression()
-	e.narrow = narrow
-	e.tight = tight
-	return x
+
+	return func() {
+		e.narrow = narrow
+		e.tight = tight
+	}
+}
+
+// inner reads an expression inside brackets, where blanks do not end it.
+func (e *exprParser) inner() expr {
+	defer e.enterBrackets()()
+	return e.expression()
 }
 
 // defaulted parses x! and x!default. As in FreeMarker, the default extends as far to the right as possible.
@@ -346,11 +354,7 @@ func (e *exprParser) defaulted(x expr) expr {
 // args parses an argument list and consumes its closing parenthesis. Commas between arguments are optional. If lambdas
 // is set, an argument may have the form x -> expr.
 func (e *exprParser) args(lambdas bool) []expr {
-	// In a macro call, these two flags make spaces end an expression. That does not apply inside parentheses.
-	narrow := e.narrow
-	tight := e.tight
-	e.narrow = false
-	e.tight = false
+	defer e.enterBrackets()()
 	var args []expr
 	for !e.accept(")") {
 		if len(args) > 0 {
@@ -368,8 +372,6 @@ func (e *exprParser) args(lambdas bool) []expr {
 		}
 	}
 
-	e.narrow = narrow
-	e.tight = tight
 	return args
 }
 

@@ -80,10 +80,7 @@ func (e *exprParser) special() expr {
 
 func (e *exprParser) listLiteral() expr {
 	start := e.take().start
-	narrow := e.narrow
-	tight := e.tight
-	e.narrow = false
-	e.tight = false
+	defer e.enterBrackets()()
 	x := &listLiteral{}
 	for !e.accept("]") {
 		if len(x.items) > 0 {
@@ -96,8 +93,6 @@ func (e *exprParser) listLiteral() expr {
 		}
 	}
 
-	e.narrow = narrow
-	e.tight = tight
 	x.place = place{start, e.lastEnd()}
 	return x
 }
@@ -106,11 +101,7 @@ func (e *exprParser) listLiteral() expr {
 func (e *exprParser) objectLiteral() expr {
 	start := e.take().start
 
-	// In a macro call, these two flags make spaces end an expression. That does not apply inside braces.
-	narrow := e.narrow
-	tight := e.tight
-	e.narrow = false
-	e.tight = false
+	defer e.enterBrackets()()
 	x := &objectLiteral{}
 	for !e.accept("}") {
 		if len(x.keys) > 0 {
@@ -125,8 +116,6 @@ func (e *exprParser) objectLiteral() expr {
 		x.values = append(x.values, e.expression())
 	}
 
-	e.narrow = narrow
-	e.tight = tight
 	x.place = place{start, e.lastEnd()}
 	return x
 }

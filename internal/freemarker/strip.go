@@ -125,13 +125,7 @@ func (s *stripper) stripRun(e *element) {
 }
 
 func allBlank(s string) bool {
-	for i := 0; i < len(s); i++ {
-		if s[i] > ' ' {
-			return false
-		}
-	}
-
-	return true
+	return !strings.ContainsFunc(s, func(c rune) bool { return c > ' ' })
 }
 
 // firstBreak returns the offset just after the first line break in s, or 0 if there is none.
