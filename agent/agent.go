@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"net"
 	"path/filepath"
@@ -33,6 +34,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/agent/upgrade"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/limits"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -113,7 +115,7 @@ type Agent struct {
 	health       *health.Monitor // nil if the machine has no service manager, or is simulated
 	link         link
 	clock        *clock
-	locks        *locks
+	locks        *limits.Slots // one for each resource, so that its type never gets two calls for it at once
 	outbox       *outbox
 	enforcer     *enforcer
 	problems     problems
@@ -171,7 +173,7 @@ func Open(o Options) (*Agent, error) {
 		stepTimeout: o.StepTimeout,
 		heartbeat:   o.Heartbeat,
 		types:       resource.Set{},
-		locks:       newLocks(),
+		locks:       limits.NewSlots(math.MaxInt, 1, math.MaxInt),
 		journalErr:  make(chan error, 1),
 		wake:        make(chan struct{}, 1),
 	}

@@ -108,7 +108,7 @@ func (a *Agent) checkNow(ctx context.Context, resourceType, id string) {
 // It returns false, without doing anything, if the resource is still changing (like a package in the middle of an
 // upgrade) or ctx ends while correct waits for its lock. The caller must then skip the remaining repairs.
 func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
-	unlock, err := a.locks.lock(ctx, r.key())
+	unlock, err := a.locks.Acquire(ctx, r.key())
 	if err != nil {
 		return false
 	}
@@ -224,7 +224,7 @@ func (a *Agent) checkCoupled(ctx context.Context, c resource.Type, r repair) err
 			continue
 		}
 
-		unlock, err := a.locks.lock(ctx, other.key())
+		unlock, err := a.locks.Acquire(ctx, other.key())
 		if err != nil {
 			return err
 		}

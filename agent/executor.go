@@ -584,7 +584,7 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 
 	s := ex.steps[num]
 	if !ex.skip(begun, &r) {
-		unlock, err := ex.a.locks.lock(ctx, journal.Key(s.Type, s.Resource))
+		unlock, err := ex.a.locks.Acquire(ctx, journal.Key(s.Type, s.Resource))
 		if err != nil {
 			return r, errStopping
 		}

@@ -129,7 +129,7 @@ func (a *Agent) isMissing(ctx context.Context, mount expectation) bool {
 		return false
 	}
 
-	unlock, err := a.locks.lock(context.WithoutCancel(ctx), journal.Key(mountsType, mount.Resource))
+	unlock, err := a.locks.Acquire(context.WithoutCancel(ctx), journal.Key(mountsType, mount.Resource))
 	if err != nil {
 		return false
 	}

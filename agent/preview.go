@@ -39,7 +39,7 @@ func (a *Agent) predictApply(
 ) wire.Prediction {
 	waiting, cancel := context.WithTimeout(ctx, previewLockTimeout)
 	defer cancel()
-	unlock, err := a.locks.lock(waiting, journal.Key(s.Type, s.Resource))
+	unlock, err := a.locks.Acquire(waiting, journal.Key(s.Type, s.Resource))
 	if err != nil {
 		return wire.Prediction{Effect: effectUnknown, Detail: "the agent is working on it"}
 	}

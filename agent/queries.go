@@ -288,7 +288,7 @@ func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Du
 		return nil, errNotRun
 	}
 
-	unlock, err := a.locks.lock(ctx, journal.Key(kind, name))
+	unlock, err := a.locks.Acquire(ctx, journal.Key(kind, name))
 	if err != nil {
 		return nil, errResourceBusy
 	}

@@ -182,7 +182,7 @@ func (ex *execution) callLocked(ctx context.Context, s step, f func(call caller)
 		return err
 	}
 
-	unlock, err := ex.a.locks.lock(context.WithoutCancel(ctx), journal.Key(s.Type, s.Resource))
+	unlock, err := ex.a.locks.Acquire(context.WithoutCancel(ctx), journal.Key(s.Type, s.Resource))
 	if err != nil {
 		return err
 	}

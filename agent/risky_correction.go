@@ -66,7 +66,7 @@ func (a *Agent) completeRestarts(ctx context.Context, c *riskyCorrection) {
 
 		r := a.enforcer.repairOf(service)
 		r.trial = c
-		unlock, err := a.locks.lock(ctx, r.key())
+		unlock, err := a.locks.Acquire(ctx, r.key())
 		if err != nil {
 			return
 		}

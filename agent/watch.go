@@ -239,7 +239,7 @@ func (w *watch) take(id string) bool {
 // A check that keeps failing for failureDelay is reported like drift, with the error as the observed state, but is not
 // corrected. A resource type that is unavailable on this machine is not reported.
 func (w *watch) check(ctx context.Context, id string) {
-	unlock, err := w.a.locks.lock(ctx, journal.Key(w.c.Name(), id))
+	unlock, err := w.a.locks.Acquire(ctx, journal.Key(w.c.Name(), id))
 	if err != nil {
 		return
 	}
