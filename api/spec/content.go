@@ -3,7 +3,6 @@ package spec
 import (
 	"reflect"
 	"slices"
-	"strings"
 )
 
 // Media types of bodies and responses.
@@ -47,30 +46,6 @@ func raw(media string) Content { return Content{Media: media} }
 
 // stream returns the content for bytes of any size.
 func stream(media string) Content { return Content{Media: media, Stream: true} }
-
-// String describes the content for the reference page; "" if there is none.
-func (c Content) String() string {
-	var all []string
-	switch {
-	case c.Type == nil:
-	case c.List:
-		all = append(all, "list of "+schemaName(c.Type))
-	case c.Type.Kind() == reflect.Slice:
-		all = append(all, "array of "+schemaName(c.Type.Elem()))
-	default:
-		all = append(all, schemaName(c.Type))
-	}
-
-	if c.OrDone {
-		all = append(all, "Done")
-	}
-
-	if c.Media != "" {
-		all = append(all, c.Media)
-	}
-
-	return strings.Join(all, " or ")
-}
 
 // WireTypes returns every struct type that can appear in a request body, response or error, including nested and
 // embedded structs.

@@ -90,7 +90,8 @@ func routeReference() string {
 		}
 
 		fmt.Fprintf(&b, "| %s | `%s` | %d | `%s` | %s | %s | %s | %s | %s |\n", r.Method, r.ShortPath(), r.Status, r.Name,
-			orDash(r.Func), orDash(strings.Join(query, ", ")), orDash(r.Body.String()), orDash(r.Response.String()), orDash(doc))
+			orDash(r.Func), orDash(strings.Join(query, ", ")),
+			orDash(r.Body.Describe()), orDash(r.Response.Describe()), orDash(doc))
 	}
 
 	return b.String()
