@@ -22,7 +22,7 @@ func Application(r state.Reader, a *model.ApplicationRow, show lookup.Show) mode
 		show.NoteClear()
 	}
 
-	_, doc.Parameters = filesAndParameters(a, show)
+	doc.Parameters = parameterDocs(a, show)
 	doc.Behavior = model.Behavior{}
 	doc.UUID = a.ID
 	doc.Version = a.Version
@@ -172,7 +172,8 @@ func Distribution(r state.Reader, d *model.DistributionRow, show lookup.Show) mo
 	doc.Organization = lookup.OrganizationName(r, d.OrgID)
 	doc.Locked = d.Locked
 	doc.Settings = lookup.Settings(r, lookup.OwnerOf(d), show)
-	doc.Files, doc.Parameters = filesAndParameters(d, show)
+	doc.Files = fileDocs(d)
+	doc.Parameters = parameterDocs(d, show)
 	return doc
 }
 
@@ -226,7 +227,8 @@ func Platform(r state.Reader, p *model.PlatformRow, show lookup.Show) model.Plat
 	doc.Organization = lookup.OrganizationName(r, p.OrgID)
 	doc.Driver.Name, doc.Driver.Description = describeDriver(doc.Driver.ClassName)
 	doc.Settings = lookup.Settings(r, lookup.OwnerOf(p), show)
-	doc.Files, doc.Parameters = filesAndParameters(p, show)
+	doc.Files = fileDocs(p)
+	doc.Parameters = parameterDocs(p, show)
 	return doc
 }
 

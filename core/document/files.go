@@ -33,12 +33,7 @@ func Files(r state.Reader, orgID, ofID string) ([]model.File, error) {
 		return nil, err
 	}
 
-	out := []model.File{}
-	for i := range *k.FileList() {
-		out = append(out, DescribeFile(k, &(*k.FileList())[i]))
-	}
-
-	return out, nil
+	return fileDocs(k), nil
 }
 
 // File returns one file of the application, platform or distribution with the ID ofID, or a NotFound error.
@@ -92,12 +87,7 @@ func Parameters(r state.Reader, orgID, ofID string, show lookup.Show) ([]model.P
 		return nil, err
 	}
 
-	out := []model.Parameter{}
-	for i := range *k.ParameterList() {
-		out = append(out, parameterDoc(k, &(*k.ParameterList())[i], show))
-	}
-
-	return out, nil
+	return parameterDocs(k, show), nil
 }
 
 // Parameter is like Parameters, but returns one parameter. It finds the parameter by its name, not by its key.
@@ -115,19 +105,24 @@ func Parameter(r state.Reader, orgID, ofID, name string, show lookup.Show) (mode
 	return parameterDoc(k, p, show), nil
 }
 
-// filesAndParameters returns the API documents of all files and parameters of k. Neither result is nil.
-func filesAndParameters(k model.TemplatedRow, show lookup.Show) (files []model.File, params []model.Parameter) {
-	files = []model.File{}
-	params = []model.Parameter{}
-	for i := range *k.FileList() {
-		files = append(files, DescribeFile(k, &(*k.FileList())[i]))
+// fileDocs returns the API documents of all files of k. The result is never nil.
+func fileDocs(k model.TemplatedRow) []model.File {
+	docs := []model.File{}
+	for _, file := range *k.FileList() {
+		docs = append(docs, DescribeFile(k, &file))
 	}
 
-	for i := range *k.ParameterList() {
-		params = append(params, parameterDoc(k, &(*k.ParameterList())[i], show))
+	return docs
+}
+
+// parameterDocs returns the API documents of all parameters of k. The result is never nil.
+func parameterDocs(k model.TemplatedRow, show lookup.Show) []model.Parameter {
+	docs := []model.Parameter{}
+	for _, param := range *k.ParameterList() {
+		docs = append(docs, parameterDoc(k, &param, show))
 	}
 
-	return files, params
+	return docs
 }
 
 // maxInlineBytes limits the content that AddContents adds, so that a client can send the document back in a request.

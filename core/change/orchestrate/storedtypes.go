@@ -17,7 +17,7 @@ import (
 type StoredType[T, D any, P namedRow[T]] struct {
 	doc      func(*T) *D     // returns the document of a row
 	name     func(*D) string // returns the document's name
-	clean    func(*D)        // normalizes a given document and clears the fields that the server sets
+	clean    func(*D)        // normalizes a given document, and clears its marks
 	validate func(*D) error
 	mask     func(*D)                                    // masks secrets
 	restore  func(old, updated *D, p patchRequest) error // restores secrets that were sent masked
@@ -66,9 +66,6 @@ func Webhooks() StoredType[model.WebhookRow, model.Webhook, *model.WebhookRow] {
 		doc:  func(r *model.WebhookRow) *model.Webhook { return &r.Document },
 		name: func(d *model.Webhook) string { return d.Name },
 		clean: func(d *model.Webhook) {
-			d.UUID = ""
-			d.Version = 0
-			d.Organization = ""
 			d.Site = ""
 			d.OwnerMark = model.OwnerMark{}
 			d.Normalize()
@@ -96,9 +93,6 @@ func NotificationChannels() StoredType[model.NotificationRow, model.Notification
 		doc:  func(r *model.NotificationRow) *model.NotificationChannel { return &r.Document },
 		name: func(d *model.NotificationChannel) string { return d.Name },
 		clean: func(d *model.NotificationChannel) {
-			d.UUID = ""
-			d.Version = 0
-			d.Organization = ""
 			d.Site = ""
 			d.OwnerMark = model.OwnerMark{}
 			d.Normalize()
@@ -121,12 +115,9 @@ func NotificationChannels() StoredType[model.NotificationRow, model.Notification
 // RpmModules returns the operations on an application's RPM modules, which have no secrets.
 func RpmModules() StoredType[model.RpmModuleRow, model.RpmModule, *model.RpmModuleRow] {
 	return StoredType[model.RpmModuleRow, model.RpmModule, *model.RpmModuleRow]{
-		doc:  func(r *model.RpmModuleRow) *model.RpmModule { return &r.Document },
-		name: func(d *model.RpmModule) string { return d.Name },
-		clean: func(d *model.RpmModule) {
-			d.UUID = ""
-			d.Version = 0
-		},
+		doc:      func(r *model.RpmModuleRow) *model.RpmModule { return &r.Document },
+		name:     func(d *model.RpmModule) string { return d.Name },
+		clean:    func(*model.RpmModule) {},
 		validate: (*model.RpmModule).Validate,
 		mask:     func(*model.RpmModule) {},
 		restore:  func(_, _ *model.RpmModule, _ patchRequest) error { return nil },
@@ -142,12 +133,9 @@ func RpmModules() StoredType[model.RpmModuleRow, model.RpmModule, *model.RpmModu
 // the token, because that would send it to a server of their choice.
 func Gits() StoredType[model.GitRow, model.Git, *model.GitRow] {
 	return StoredType[model.GitRow, model.Git, *model.GitRow]{
-		doc:  func(r *model.GitRow) *model.Git { return &r.Document },
-		name: func(d *model.Git) string { return d.Name },
-		clean: func(d *model.Git) {
-			d.UUID = ""
-			d.Version = 0
-		},
+		doc:      func(r *model.GitRow) *model.Git { return &r.Document },
+		name:     func(d *model.Git) string { return d.Name },
+		clean:    func(*model.Git) {},
 		validate: (*model.Git).Validate,
 		mask: func(d *model.Git) {
 			d.Token = masked(d.Token)
@@ -372,7 +360,12 @@ func (k StoredType[T, D, P]) Masked(doc any) any {
 	return hidden
 }
 
-func (k StoredType[T, D, P]) find(r state.Reader, orgID, ownerID, name string) (*T, error) {
+// find returns the row with a name, after checking its owner. If change is set, the owner must not be locked.
+func (k StoredType[T, D, P]) find(r state.Reader, orgID, ownerID, name string, change bool) (*T, error) {
+	if err := k.owner(r, orgID, ownerID, change); err != nil {
+		return nil, err
+	}
+
 	if row, ok := state.Find[T, P](r, model.ObjectNamed(ownerID, name)); ok && P(row).Base().OrgID == orgID {
 		return row, nil
 	}
@@ -382,11 +375,7 @@ func (k StoredType[T, D, P]) find(r state.Reader, orgID, ownerID, name string) (
 
 // Get returns one document. It can fail with a NotFound error.
 func (k StoredType[T, D, P]) Get(r state.Reader, orgID, ownerID, name string, secret bool) (any, error) {
-	if err := k.owner(r, orgID, ownerID, false); err != nil {
-		return nil, err
-	}
-
-	row, err := k.find(r, orgID, ownerID, name)
+	row, err := k.find(r, orgID, ownerID, name, false)
 	if err != nil {
 		return nil, err
 	}
@@ -408,11 +397,7 @@ func (k StoredType[T, D, P]) Create(tx *state.Tx, orgID, ownerID string, doc D, 
 
 // Replace is like Update, but keeps nothing of the stored document, not even its secrets.
 func (k StoredType[T, D, P]) Replace(tx *state.Tx, orgID, ownerID, name string, body []byte, secret bool) (any, error) {
-	if err := k.owner(tx, orgID, ownerID, true); err != nil {
-		return nil, err
-	}
-
-	stored, err := k.find(tx, orgID, ownerID, name)
+	stored, err := k.find(tx, orgID, ownerID, name, true)
 	if err != nil {
 		return nil, err
 	}
@@ -432,6 +417,7 @@ func (k StoredType[T, D, P]) put(tx *state.Tx, row *T, doc D, secret bool) (any,
 	base := P(row).Base()
 
 	// Clients send back fields that only the server sets, such as the id.
+	k.describe(&doc, "", "", 0)
 	k.clean(&doc)
 	if err := k.validate(&doc); err != nil {
 		return nil, err
@@ -462,11 +448,7 @@ func (k StoredType[T, D, P]) put(tx *state.Tx, row *T, doc D, secret bool) (any,
 // Update changes a document. A masked secret keeps its value. It can fail with a NotFound or Invalid error, or a
 // Conflict error if the name is taken or the application is locked.
 func (k StoredType[T, D, P]) Update(tx *state.Tx, orgID, ownerID, name string, patch []byte, secret bool) (any, error) {
-	if err := k.owner(tx, orgID, ownerID, true); err != nil {
-		return nil, err
-	}
-
-	found, err := k.find(tx, orgID, ownerID, name)
+	found, err := k.find(tx, orgID, ownerID, name, true)
 	if err != nil {
 		return nil, err
 	}
@@ -487,11 +469,7 @@ func (k StoredType[T, D, P]) Update(tx *state.Tx, orgID, ownerID, name string, p
 
 // Delete deletes a document. It can fail with a NotFound error, or a Conflict error if the application is locked.
 func (k StoredType[T, D, P]) Delete(tx *state.Tx, orgID, ownerID, name string) error {
-	if err := k.owner(tx, orgID, ownerID, true); err != nil {
-		return err
-	}
-
-	row, err := k.find(tx, orgID, ownerID, name)
+	row, err := k.find(tx, orgID, ownerID, name, true)
 	if err != nil {
 		return err
 	}
