@@ -113,13 +113,7 @@ func proxyFunc(setting string, env httpproxy.Config) (func(addr string) (*url.UR
 func dialThrough(ctx context.Context, direct dialFunc, via *url.URL, addr string) (net.Conn, error) {
 	switch via.Scheme {
 	case "socks5", "socks5h":
-		var auth *proxy.Auth
-		if via.User != nil {
-			password, _ := via.User.Password()
-			auth = &proxy.Auth{User: via.User.Username(), Password: password}
-		}
-
-		d, err := proxy.SOCKS5("tcp", proxyAddress(via), auth, forwarder(direct))
+		d, err := proxy.FromURL(via, forwarder(direct))
 		if err != nil {
 			return nil, err
 		}

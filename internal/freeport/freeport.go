@@ -12,7 +12,6 @@ import (
 	"os"
 	"slices"
 	"strconv"
-	"strings"
 )
 
 // Take tries the ports from lowest up to the start of the ephemeral range.
@@ -78,17 +77,10 @@ func probe(addr string) error {
 
 // searchRange returns the ports to try: those below the ephemeral range, or those above it if it starts too low.
 func searchRange() (first, size int) {
-	from := ephemeral
-	to := 60999
-	if b, err := os.ReadFile(rangeFile); err == nil {
-		if f := strings.Fields(string(b)); len(f) == 2 {
-			a, errA := strconv.Atoi(f[0])
-			z, errZ := strconv.Atoi(f[1])
-			if errA == nil && errZ == nil {
-				from = a
-				to = z
-			}
-		}
+	text, _ := os.ReadFile(rangeFile) // only Linux has it
+	var from, to int
+	if _, err := fmt.Sscan(string(text), &from, &to); err != nil {
+		return outsideOf(ephemeral, 60999)
 	}
 
 	return outsideOf(from, to)

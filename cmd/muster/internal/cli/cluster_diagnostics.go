@@ -69,16 +69,15 @@ func saveBundle(s *session) error {
 		return err
 	}
 
-	var items []json.RawMessage
 	for _, n := range index.Nodes {
-		items = append(items, model.ToJSON(n))
 		if n.Missing {
 			s.note("warning: %s is missing from the bundle: see its own log", n.Name)
 		}
 	}
 
 	s.note("wrote %s", s.args[0])
-	return s.printList(items, output.Columns("NODE", "name", "MISSING", "missing", "FILES", "files", "ERRORS", "errors"))
+	return printStructs(s, index.Nodes,
+		output.Columns("NODE", "name", "MISSING", "missing", "FILES", "files", "ERRORS", "errors"))
 }
 
 // readBundleIndex returns the first file of a bundle, and checks that the rest is complete.
@@ -145,16 +144,14 @@ func logLevel(s *session) (err error) {
 		return err
 	}
 
-	var items []json.RawMessage
 	var missing []string
 	for _, l := range levels {
-		items = append(items, model.ToJSON(l))
 		if l.Error != "" {
 			missing = append(missing, l.Node)
 		}
 	}
 
-	if err := s.printList(items, output.Columns("NODE", "node", "LEVEL", "level", "UNTIL", "until", "CONFIGURED",
+	if err := printStructs(s, levels, output.Columns("NODE", "node", "LEVEL", "level", "UNTIL", "until", "CONFIGURED",
 		"configured", "ERROR", "error")); err != nil {
 		return err
 	}

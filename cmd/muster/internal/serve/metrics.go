@@ -17,6 +17,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/prometheus/common/expfmt"
 
@@ -102,25 +103,20 @@ type counters struct {
 // registry.
 func newCounters(registry *prometheus.Registry) *counters {
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
-		c := prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
-		registry.MustRegister(c)
-		return c
+		return promauto.With(registry).NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
 	}
 
 	histogram := func(name, help string, buckets []float64) prometheus.Histogram {
-		h := prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets})
-		registry.MustRegister(h)
-		return h
+		return promauto.With(registry).NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets})
 	}
 
 	short := []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10}
-	requestTimes := prometheus.NewHistogramVec(prometheus.HistogramOpts{
+	requestTimes := promauto.With(registry).NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "muster_http_request_duration_seconds",
 		Help:    "Duration of API requests by kind: read or write. Long polls and streams are excluded.",
 		Buckets: short,
 	}, []string{"kind"})
 
-	registry.MustRegister(requestTimes)
 	c := &counters{
 		requests: counter("muster_http_requests_total",
 			"API requests by route group and status class.", "group", "class"),
