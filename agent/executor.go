@@ -255,15 +255,12 @@ func (ex *execution) load(ctx context.Context, allowChecks func()) error {
 
 		allowChecks() // nothing of the order has begun
 		a.outbox.fetch(wire.Fetch{Agent: a.identity.Agent, Order: ex.order.ID, Missing: missing})
-		timer := time.NewTimer(jitter(wait))
 		select {
 		case <-ctx.Done():
-			timer.Stop()
 			return errStopping
 		case <-changed:
-			timer.Stop()
 			wait = resendMin
-		case <-timer.C:
+		case <-time.After(jitter(wait)):
 			wait = min(2*wait, resendMax)
 		}
 	}
@@ -587,7 +584,7 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 
 	s := ex.steps[num]
 	if !ex.skip(begun, &r) {
-		unlock, err := ex.a.locks.lock(ctx, journal.Key(s.Type, s.Resource))
+		unlock, err := ex.a.locks.Acquire(ctx, journal.Key(s.Type, s.Resource))
 		if err != nil {
 			return r, errStopping
 		}
