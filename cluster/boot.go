@@ -240,7 +240,7 @@ func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir pki.Dir)
 	case boot.Token != "":
 		ident, err = join(ctx, cfg, self, instance)
 	// Several identically configured nodes form a cluster together.
-	case boot.Expect > 1:
+	case boot.Expect > 0:
 		if ident, err = joinOrCreate(ctx, cfg, self, instance); err == nil {
 			ident.Expect = boot.Expect
 			ident.Seeds = boot.Join

@@ -185,7 +185,7 @@ func (c Config) withDefaults() (Config, error) {
 		return c, errors.New("no data directory is given")
 	}
 
-	if c.Bootstrap.Expect > 1 && c.Bootstrap.Token != "" {
+	if c.Bootstrap.Expect > 0 && c.Bootstrap.Token != "" {
 		return c, errors.New(
 			"a node either creates a cluster with others or joins one: specify an expected number or a join token, not both")
 	}

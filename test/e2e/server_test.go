@@ -248,6 +248,28 @@ func TestThreeNodesBootstrapTogether(t *testing.T) {
 	}
 }
 
+func TestSingleNodeBootstrapsWithSecretAndAdmitsOthers(t *testing.T) {
+	t.Parallel()
+	secret := textFile(t, "secret", "a secret of the installation, the same everywhere\n")
+	for name, hasJoin := range map[string]bool{"with join": true, "without join": false} {
+		t.Run(name, func(t *testing.T) {
+			p := testPorts(t, 8)
+			first := nodeOn(t, p[:4], "n1", "--bootstrap-expect", "1", "--token-file", secret)
+			second := nodeOn(t, p[4:], "n2", "--bootstrap-expect", "1", "--token-file", secret)
+			join := "--join=" + first.cluster + "," + second.cluster
+			if hasJoin {
+				first.args = append(first.args, join)
+			}
+
+			first.start().waitLogin(first.passwordFile())
+
+			// If the second node created a cluster of its own, it would have another password.
+			second.args = append(second.args, join)
+			second.start().waitLogin(first.passwordFile())
+		})
+	}
+}
+
 func TestBootstrapNeedsSecret(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "n1", "--bootstrap-expect", "3", "--join", "127.0.0.1:1",

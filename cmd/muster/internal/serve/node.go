@@ -241,8 +241,12 @@ func (m *server) end(err error) {
 // token file, because the flags from its first start may remain after the file was deleted.
 func (c config) bootstrap() (cluster.Bootstrap, error) {
 	b := cluster.Bootstrap{Join: list(c.Join)}
-	if c.BootstrapExpect > 1 {
-		b.Expect = c.BootstrapExpect
+	if c.usesJoinSecret() {
+		// A single node without --join has nobody to look for.
+		if c.Join != "" {
+			b.Expect = c.BootstrapExpect
+		}
+
 		b.Secret = c.readTokenFile
 		return b, nil
 	}
@@ -255,6 +259,10 @@ func (c config) bootstrap() (cluster.Bootstrap, error) {
 	b.Token = string(token)
 	return b, err
 }
+
+// usesJoinSecret reports whether the token file has the secret of nodes that create a cluster together, instead of a
+// join token. If only one node is expected, the first one in --join creates the cluster, and any others join it.
+func (c config) usesJoinSecret() bool { return c.BootstrapExpect > 0 && c.TokenFile != "" }
 
 func (c config) readTokenFile() ([]byte, error) {
 	text, err := os.ReadFile(c.TokenFile)

@@ -165,7 +165,7 @@ func (m *server) reloadFiles() {
 		}
 
 		m.pair.reload()
-		if m.cfg.BootstrapExpect > 1 { // no previous secret is kept: deleting the file is the way to admit no node
+		if m.cfg.usesJoinSecret() { // no previous secret is kept: deleting the file is the way to admit no node
 			if _, err := m.cfg.readTokenFile(); err != nil {
 				m.log.Warn("no node can join by the secret", "flag", "--token-file", "error", err)
 			}

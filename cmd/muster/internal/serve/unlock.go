@@ -38,7 +38,7 @@ func (c *config) checkNoSecretsInData(s *settings) error {
 			"store the password elsewhere, and delete the file", c.passwordFile()))
 	}
 
-	mayCreateCluster := !c.isMember() && (c.Join == "" || c.BootstrapExpect > 1)
+	mayCreateCluster := !c.isMember() && (c.Join == "" || c.usesJoinSecret())
 	if mayCreateCluster && c.AdminPasswordFile == "" {
 		errs = append(errs, errNoAdminPasswordFile)
 	}
