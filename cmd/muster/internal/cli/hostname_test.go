@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -87,5 +89,23 @@ func TestSeveralHostsAreLabeledByName(t *testing.T) {
 	e.expectWhile(hosts.Settle, "host label h00 h02 rack=7 zone-", exitDone, "")
 	if got := e.ok("host list rack=7 --sort name -o name"); got != "Dev/h00\nDev/h02\n" {
 		t.Errorf("the labeled hosts are %q", got)
+	}
+}
+
+func TestInventoryRunsInReferenceNameTheirHosts(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	for _, name := range []string{"inventory.md", "vulnerabilities.md"} {
+		page, err := os.ReadFile("../../../../docs/reference/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		found := regexp.MustCompile("`muster (inventory run [^`]+)`").FindSubmatch(page)
+		if found == nil {
+			t.Fatalf("%s has no such command", name)
+		}
+
+		sh.ok(string(found[1]) + " --dry-run")
 	}
 }
