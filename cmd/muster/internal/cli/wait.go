@@ -166,6 +166,14 @@ func (s *session) waitForOutcome(ctx context.Context, r *report) error {
 	var watch blockedWatch
 	err := pollUntil(ctx, func() (bool, error) {
 		outcome, err := s.cl.GetOutcome(ctx, cmp.Or(org, s.org), client.InScope(scope))
+		if exitStatus(err) == exitUnreachable && len(s.nodes()) > 1 {
+			// Any node knows the outcome, and the command only reads from here on. A stored login is for one node, so
+			// connecting can fail. In that case, keep waiting for that node.
+			if other, err := s.connect(); err == nil {
+				s.cl = other
+			}
+		}
+
 		if err != nil {
 			return false, err
 		}
