@@ -25,6 +25,7 @@ help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-15s %s\n", $$1, $$2}'
 
 build: ## build bin/muster and bin/muster-agent as static programs
+	@test -e bin/muster || echo "The first build takes about 3 minutes on two cores. Later builds take seconds."
 	$(GOBUILD) -o bin/ ./cmd/muster ./cmd/muster-agent
 
 packages: ## build deb and rpm packages for amd64 and arm64 in dist/; SERVER_ARCHS=amd64 builds only one server
@@ -139,7 +140,7 @@ recording: build ## record the README's terminal session again
 	@scripts/setup-lab termtosvg
 	@scripts/record-drift
 
-demo: build ## demonstrate Muster with three nodes and two agents, without root; KEEP=1 leaves them running
+demo: build ## demonstrate Muster with three nodes and three agents, without root; KEEP=1 leaves them running
 	@mkdir -p .cache && go build -o .cache/demo ./test/demo
 	@exec .cache/demo -bin bin $(if $(KEEP),-keep)
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -92,13 +93,23 @@ func TestDemo(t *testing.T) {
 		t.Fatalf("%v\n%s", err, &out)
 	}
 
-	if !strings.Contains(out.String(), "8 steps, each checked in the API and on disk, in ") ||
-		strings.Count(out.String(), " ... ") != 8 {
-		t.Errorf("the summary is missing:\n%s", &out)
+	rest := out.String()
+	for _, want := range []string{
+		"$ cat site/muster.yaml", "3 changed, 0 failed",
+		"--canary web1", "v2.0 cannot reach its database", "0 changed, 1 failed, 2 waiting",
+		"3 changed, 0 failed",
+		"+debug=true", "1 changed, 0 failed",
+		"$ kill -9", "3 changed, 0 failed",
+		"All 6 steps passed", nextSteps,
+	} {
+		var found bool
+		if _, rest, found = strings.Cut(rest, want); !found {
+			t.Fatalf("%q is missing or out of order:\n%s", want, &out)
+		}
 	}
 
-	if !strings.Contains(out.String(), "\n    -- bob\n    +- eve\n") || !strings.HasSuffix(out.String(), nextSteps) {
-		t.Errorf("the diff or what to try next is missing:\n%s", &out)
+	if strings.Count(out.String(), "\n") > 100 || strings.Contains(out.String(), "\x1b") {
+		t.Errorf("the output has more than 100 lines, or colors without a terminal:\n%s", &out)
 	}
 
 	waitForExit(t, dir)
@@ -125,7 +136,7 @@ func TestDemoExitsWithStatus1WhenAgentFails(t *testing.T) {
 		t.Errorf("it ended with %v", err)
 	}
 
-	for _, w := range []string{"the demonstration failed: step 3, two agents enroll", "no agent today"} {
+	for _, w := range []string{"the demonstration failed: step 1, Start", "no agent today"} {
 		if !strings.Contains(string(out), w) {
 			t.Errorf("expected %q in\n%s", w, out)
 		}
@@ -149,8 +160,8 @@ func TestDemoStopsEverythingWhenInterrupted(t *testing.T) {
 
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	reached := func(context.Context) (bool, error) { return strings.Contains(out.String(), " 4. "), nil }
-	if err := poll.Wait(t.Context(), "step 4", poll.Timeout, reached); err != nil {
+	reached := func(context.Context) (bool, error) { return strings.Contains(out.String(), "\n3. "), nil }
+	if err := poll.Wait(t.Context(), "step 3", poll.Timeout, reached); err != nil {
 		t.Fatalf("%v:\n%s", err, &out)
 	}
 
@@ -187,19 +198,48 @@ func TestDemoKeepsRunningWithKeep(t *testing.T) {
 		t.Fatalf("it ended with %v:\n%s", err, out)
 	}
 
-	if n := len(runningProcesses(t, dir)); n != 5 {
-		t.Errorf("%d processes run, expected three nodes and two agents", n)
+	if n := len(runningProcesses(t, dir)); n != 6 {
+		t.Errorf("%d processes run, expected three nodes and three agents", n)
 	}
 
-	export := regexp.MustCompile(`(?m)^ *export .*\n.*$`).FindString(string(out))
-	list, err := exec.Command("sh", "-c", export).CombinedOutput()
-	if err != nil || !strings.Contains(string(list), "web1") || !strings.Contains(string(list), "web2") {
-		t.Errorf("by the printed lines %q: %v\n%s", export, err, list)
+	commands := regexp.MustCompile(`(?m)^ *cd .*\n.*$`).FindString(string(out))
+	drift, err := exec.Command("sh", "-c", commands).CombinedOutput()
+	if err != nil || !strings.Contains(string(drift), "+debug=true") {
+		t.Errorf("by the printed lines %q: %v\n%s", commands, err, drift)
 	}
+
+	signIn(t, string(out))
 
 	if out, err := exec.Command("sh", "-c", kill).CombinedOutput(); err != nil {
 		t.Errorf("%s: %v\n%s", kill, err, out)
 	}
 
 	waitForExit(t, dir)
+}
+
+// signIn redeems the code of the link in the demonstration's output, as the web interface does.
+func signIn(t *testing.T, out string) {
+	t.Helper()
+	link := regexp.MustCompile(`(http://[^/]+)/o/demo#code=(\w+)`).FindStringSubmatch(out)
+	if link == nil {
+		t.Fatalf("the link is missing:\n%s", out)
+	}
+
+	body := strings.NewReader(`{"code": "` + link[2] + `"}`)
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, link[1]+"/api/login/code", body)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	req.Header.Set("Content-Type", "application/json")
+	req.Header.Set("Origin", link[1])
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+
+	if resp.StatusCode >= http.StatusMultipleChoices || len(resp.Cookies()) == 0 {
+		t.Errorf("the link doesn't sign in: %s", resp.Status)
+	}
 }

@@ -1,6 +1,6 @@
-// Command demo demonstrates Muster on this machine, without root. It starts three nodes and two agents that manage
-// scratch directories. It then applies a site with a role, detects and repairs drift, runs a handler, and kills the
-// leader. Each step is checked through the API and on disk. If a check fails, the command exits with status 1.
+// Command demo demonstrates Muster on this machine, without root. It starts three nodes, and three agents that manage
+// scratch directories. With the command line, it then applies a site, stops a bad release at the canary, fixes it,
+// repairs drift, and kills the leader during a rollout. If a check on disk fails, it exits with status 1.
 package main
 
 import (
@@ -24,7 +24,7 @@ import (
 func main() {
 	bin := flag.String("bin", "bin", "directory with the built programs muster and muster-agent")
 	dir := flag.String("dir", "", "directory to work in (default: a new one, removed at the end)")
-	keep := flag.Bool("keep", false, "leave everything running at the end, and print the addresses")
+	keep := flag.Bool("keep", false, "leave everything running at the end, and print a link to the web interface")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := run(ctx, *bin, *dir, *keep, os.Stdout)
@@ -35,7 +35,7 @@ func main() {
 	}
 }
 
-// runTimeout bounds the whole demonstration, waitTimeout each wait of a step.
+// runTimeout bounds the whole demonstration, waitTimeout each command and each wait.
 const (
 	runTimeout  = 5 * time.Minute
 	waitTimeout = time.Minute // the machine may be slow
@@ -62,7 +62,7 @@ func run(ctx context.Context, bin, dir string, keep bool, out io.Writer) (err er
 		return err
 	}
 
-	d := &demo{bin: bin, dir: dir, out: out, waitTimeout: waitTimeout}
+	d := &demo{bin: bin, dir: dir, out: out, waitTimeout: waitTimeout, hasColor: supportsColor(out)}
 	return d.run(ctx, d.steps(), keep)
 }
 
@@ -70,8 +70,7 @@ func run(ctx context.Context, bin, dir string, keep bool, out io.Writer) (err er
 func (d *demo) run(ctx context.Context, steps []step, keep bool) error {
 	err := d.runSteps(ctx, steps)
 	if err == nil && keep {
-		if err = d.restartNodes(ctx); err == nil {
-			d.printAccess()
+		if err = d.handOver(ctx); err == nil {
 			return nil
 		}
 	}
@@ -87,20 +86,19 @@ func (d *demo) run(ctx context.Context, steps []step, keep bool) error {
 
 const nextSteps = `
 What to try next:
-  make demo KEEP=1                 the same, and leave it running for your own commands and the browser
-  bin/muster library list          the applications that come with Muster
-  docs/get-started/quickstart.md   your own server and a simulated host, without root
-  docs/guides/install-cluster.md   three nodes with TLS
+  make demo KEEP=1                   Run this again, and then explore the web interface
+  docs/get-started/quickstart.md     Type the commands yourself
+  docs/guides/write-application.md   Write your own application
 `
 
 // step is a part of the demonstration.
 type step struct {
 	title string
-	do    func(ctx context.Context) (string, error) // returns what was checked, and the output of commands
+	do    func(ctx context.Context) error
+	proof string // what do has checked if it succeeds
 }
 
-// runSteps runs the steps in order, and stops at the first failure. It prints each step's title, duration and output,
-// and a summary at the end.
+// runSteps runs the steps in order, and stops at the first failure.
 func (d *demo) runSteps(ctx context.Context, steps []step) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, runTimeout,
 		fmt.Errorf("the demonstration took longer than %s", runTimeout))
@@ -108,11 +106,9 @@ func (d *demo) runSteps(ctx context.Context, steps []step) error {
 
 	start := time.Now()
 	for i, s := range steps {
-		fmt.Fprintf(d.out, "%2d. %s ... ", i+1, s.title)
-		at := time.Now()
-		checked, err := s.do(ctx)
-		if err != nil {
-			fmt.Fprintln(d.out, "FAILED")
+		fmt.Fprintf(d.out, "\n%s\n", d.paint(bold, fmt.Sprintf("%d. %s", i+1, s.title)))
+		if err := s.do(ctx); err != nil {
+			d.print(red, "✗ FAILED")
 			if cause := context.Cause(ctx); cause != nil {
 				err = fmt.Errorf("%w: %w", cause, err)
 			}
@@ -120,12 +116,10 @@ func (d *demo) runSteps(ctx context.Context, steps []step) error {
 			return fmt.Errorf("step %d, %s: %w", i+1, s.title, err)
 		}
 
-		fmt.Fprintf(d.out, "%.1f s\n    %s\n",
-			time.Since(at).Seconds(), strings.ReplaceAll(strings.TrimSpace(checked), "\n", "\n    "))
+		d.print(green, "✓ "+s.proof)
 	}
 
-	fmt.Fprintf(d.out, "\n%d steps, each checked in the API and on disk, in %.1f s\n",
-		len(steps), time.Since(start).Seconds())
+	fmt.Fprintf(d.out, "\nAll %d steps passed in %.0f seconds.\n", len(steps), time.Since(start).Seconds())
 	return nil
 }
 
@@ -133,9 +127,9 @@ func (d *demo) runSteps(ctx context.Context, steps []step) error {
 type demo struct {
 	bin, dir    string
 	out         io.Writer
-	waitTimeout time.Duration // bounds each wait of a step
+	hasColor    bool
+	waitTimeout time.Duration // bounds each command and each wait of a step
 	site        *site.Site
-	agents      []*site.Agent
 }
 
 func (d *demo) stop() error {
@@ -146,57 +140,53 @@ func (d *demo) stop() error {
 	return d.site.Stop()
 }
 
-// restartNodes starts the nodes that were killed.
-func (d *demo) restartNodes(ctx context.Context) error {
-	for i, n := range d.site.Nodes {
-		if n.Running() {
-			continue
-		}
-
-		if err := errors.Join(n.Start(), d.site.WaitReady(ctx, i)); err != nil {
-			return err
-		}
-	}
-
-	return nil
-}
-
-// login returns the environment variables with which the command line reaches the first node.
-func (d *demo) login() []string {
-	return []string{
-		"MUSTER_SERVER=" + d.site.Nodes[0].API(), "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + d.site.AdminPasswordFile(),
-		"MUSTER_ORG=" + d.site.Org,
-	}
-}
-
-// printAccess prints the addresses of the processes that keep running, some commands to try, and the command that stops
-// them.
-func (d *demo) printAccess() {
-	fmt.Fprintf(d.out, "\nAll processes are still running. State, logs and scratch roots are in %s\n", d.dir)
-	for _, n := range d.site.Nodes {
-		fmt.Fprintf(d.out, "  node %s   %s   agents: %s   pid %d\n", n.Name, n.API(), n.BusURL(), n.Pid())
-	}
-
-	for _, a := range d.agents {
-		fmt.Fprintf(d.out, "  agent %s  root %s   pid %d\n", a.Host, a.Root, a.Pid())
-	}
-
-	pids := []string{}
-	for _, a := range d.agents {
+// handOver prepares the installation for the user. It restarts the node that was killed, leaves some drift to resolve,
+// and prints how to sign in and how to stop the processes.
+func (d *demo) handOver(ctx context.Context) error {
+	var pids []string
+	for _, a := range d.site.Agents {
 		pids = append(pids, strconv.Itoa(a.Pid()))
 	}
 
-	for _, n := range d.site.Nodes {
+	for i, n := range d.site.Nodes {
+		if !n.Running() {
+			if err := n.Start(); err != nil {
+				return err
+			}
+		}
+
+		if err := d.site.WaitReady(ctx, i); err != nil {
+			return err
+		}
+
 		pids = append(pids, strconv.Itoa(n.Pid()))
 	}
 
+	if _, err := d.shell(ctx, "echo debug=true >> web3/root"+configPath, 0); err != nil {
+		return err
+	}
+
+	if err := d.waitForHosts(ctx, "in-sync", "in-sync", "drifted"); err != nil {
+		return err
+	}
+
+	link, err := d.shell(ctx, "muster web --print", 0)
+	if err != nil {
+		return err
+	}
+
 	fmt.Fprintf(d.out, `
-What to try next:
-  export %s
-  %[2]s host list
-  echo hello >> %[3]s
-  %[2]s drift list web1 --diff
-  %[2]s web
-`, strings.Join(d.login(), " "), filepath.Join(d.bin, "muster"), filepath.Join(d.agents[0].Root, motdPath))
-	fmt.Fprintf(d.out, "Stop it with:\n  kill %s\n", strings.Join(pids, " "))
+Everything is still running, and web3 has drifted for you to investigate.
+
+Open the web interface. The link works once, within 60 seconds, and "muster web" gets you another:
+  %s
+
+Or use the command line:
+  cd %s && . ./login.sh
+  muster drift list web3 --diff
+
+To stop everything, run this command, and then delete that directory:
+  kill %s
+`, d.paint(bold, strings.TrimSpace(link)), quote(d.dir), strings.Join(pids, " "))
+	return nil
 }

@@ -11,9 +11,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/internal/testenv"
 )
+
+// script returns a sabotage that runs a command in the demonstration's directory.
+func script(line string) func(context.Context, *demo) error {
+	return func(ctx context.Context, d *demo) error {
+		_, err := d.shell(ctx, line, 0)
+		return err
+	}
+}
 
 // TestDemoFailsWhenStepIsSabotaged breaks something before each step. The demonstration must end with an error
 // that names the step, and stop all processes.
@@ -27,39 +34,26 @@ func TestDemoFailsWhenStepIsSabotaged(t *testing.T) {
 		want   []string
 		soon   bool // the step fails by a timeout, which is shortened
 	}{
-		{"the template was changed", 4, func(ctx context.Context, d *demo) error {
-			c, err := d.client(0)
-			if err != nil {
-				return err
-			}
-
-			op := client.Op{Name: "files.content.set", Level: "application", Params: d.site.Params("app", app, "file", "motd")}
-			return c.Upload(ctx, op, "motd", []byte("Welcome elsewhere.\n"))
-		}, []string{motdPath, `is "Welcome elsewhere.\n"`, "expected"}, false},
-		{"a template that cannot be rendered", 4, func(ctx context.Context, d *demo) error {
-			c, err := d.client(0)
-			if err != nil {
-				return err
-			}
-
-			op := client.Op{Name: "files.content.set", Level: "application", Params: d.site.Params("app", app, "file", "motd")}
-			return c.Upload(ctx, op, "motd", []byte("${undefined}\n"))
-		}, []string{"web1", "ERROR", "undefined is missing"}, false},
-		{"an agent was killed", 4, func(_ context.Context, d *demo) error {
-			d.agents[1].Kill()
+		{"an agent was killed", 2, func(_ context.Context, d *demo) error {
+			d.site.Agents[1].Kill()
+			return nil
+		}, []string{"status 4, expected 0", "web2"}, false},
+		{"the file was never written", 2, func(_ context.Context, d *demo) error {
+			return os.MkdirAll(filepath.Join(d.site.Agents[1].Root, configPath, "in the way"), 0o755)
+		}, []string{"web2", configPath}, false},
+		{"the bad release passes its test", 3, script("sed -i s/v2.0/never/ web?/root" + testPath),
+			[]string{"status 0, expected 3"}, false},
+		{"the bad release got past the canary", 4, script("echo v2.0 >> web3/root" + testLogPath),
+			[]string{"web3 has tested v2.0 1 times"}, false},
+		{"the template was changed", 4, script("sed -i 's/release=/release=x/' site/muster.yaml"),
+			[]string{configPath + " on web1", "expected"}, false},
+		{"the drift is not detected", 5, func(_ context.Context, d *demo) error {
+			d.site.Agents[1].Kill()
 			return nil
 		}, []string{"the agent of web2 exited"}, false},
-		{"the file was never written", 4, func(_ context.Context, d *demo) error {
-			return os.MkdirAll(filepath.Join(d.agents[1].Root, motdPath, "in the way"), 0o755)
-		}, []string{"web2", motdPath}, true},
-		{"the drift is not detected", 5, func(_ context.Context, d *demo) error {
-			d.agents[0].Kill()
-			return nil
-		}, []string{"waited", "for the drift"}, true},
-		{"a script ran too often", 7, func(_ context.Context, d *demo) error {
-			return os.WriteFile(filepath.Join(d.agents[1].Root, notePath), []byte("greeting is now: Mind the gap.\n"), 0o600)
-		}, []string{notePath + " on web2", "expected"}, false},
-		{"a second node is lost", 8, func(ctx context.Context, d *demo) error {
+		{"a script ran too often", 6, script("echo v3.0 >> web2/root" + testLogPath),
+			[]string{"web2 has tested v3.0 2 times"}, false},
+		{"a second node is lost", 6, func(ctx context.Context, d *demo) error {
 			leader, err := d.site.Leader(ctx)
 			if err != nil {
 				return err
@@ -72,12 +66,12 @@ func TestDemoFailsWhenStepIsSabotaged(t *testing.T) {
 
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			t.Parallel() // most of them wait for a timeout
+			t.Parallel() // some of them wait for a timeout
 			var out output
 			d := &demo{bin: bin, dir: t.TempDir(), out: &out, waitTimeout: waitTimeout}
 			steps := d.steps()
 			inner := steps[c.before-1].do
-			steps[c.before-1].do = func(ctx context.Context) (string, error) {
+			steps[c.before-1].do = func(ctx context.Context) error {
 				if c.soon {
 					d.waitTimeout = 8 * time.Second
 				}
@@ -103,7 +97,7 @@ func TestDemoFailsWhenStepIsSabotaged(t *testing.T) {
 			}
 
 			if !strings.Contains(out.String(), "FAILED") ||
-				strings.Contains(out.String(), "each checked in the API and on disk, in") {
+				strings.Contains(out.String(), "steps passed") {
 				t.Errorf("it printed\n%s", &out)
 			}
 
