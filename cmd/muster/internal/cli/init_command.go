@@ -26,8 +26,10 @@ plays the role of an Ansible playbook repository: you keep it in Git, preview it
 and apply it with muster apply.
 
 The new site works as it is. It contains a commented muster.yaml, an example application, and JSON
-Schemas for completion and validation in your editor. Existing files are never replaced. DIR
-defaults to the current directory.
+Schemas for completion and validation in your editor. DIR defaults to the current directory.
+
+Git ignores the schemas, which are in .schema. To get them after you clone a site or upgrade Muster,
+run muster init again. In an existing site, it writes only the schemas.
 
 To start from an organization's current configuration instead, use muster export.`,
 		example: `  muster init site
@@ -38,6 +40,7 @@ To start from an organization's current configuration instead, use muster export
 
 // siteTemplate is the muster.yaml of muster init, with the names of site and organization.
 const siteTemplate = `# yaml-language-server: $schema=.schema/site.json
+# For completion in your editor, run muster init after you clone this site.
 # Check: muster validate. See the plan: muster plan. Apply: muster apply.
 site: %s # apply deletes only what this site owns
 organization: %s
@@ -80,11 +83,20 @@ files:
       ${greeting} to ${_host.name}. Muster manages this machine.
 `
 
-// initSite implements "muster init". It writes a starter site: muster.yaml, one application and JSON Schemas. It writes
-// nothing if any of these files exists.
+// initSite implements "muster init". It writes a starter site: muster.yaml, one application and JSON Schemas. In an
+// existing site, it only writes the schemas. It replaces no other file.
 func initSite(s *session) error {
 	// The directory is the optional argument, or else the current one.
 	dir := cmp.Or(append(s.args, ".")...)
+	if site.IsSite(dir) {
+		if err := writeSchemas(dir); err != nil {
+			return err
+		}
+
+		s.note("the site exists already, so only the schemas in %s were updated", filepath.Join(dir, ".schema"))
+		return nil
+	}
+
 	abs, err := filepath.Abs(dir)
 	if err != nil {
 		return usageError(err)
@@ -108,33 +120,62 @@ func initSite(s *session) error {
 		"applications/motd.yaml": []byte(applicationTemplate),
 	}
 
-	for _, kind := range []string{"site", "application"} {
-		if files[".schema/"+kind+".json"], err = site.Schema(kind); err != nil {
-			return err
-		}
-	}
-
-	names := slices.Sorted(maps.Keys(files))
-	for _, name := range names {
+	for name := range files {
 		if _, err := os.Lstat(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
 			return model.Errorf(model.Conflict,
 				"%s exists already, or cannot be read: choose another directory; nothing was written", filepath.Join(dir, name))
 		}
 	}
 
-	for _, name := range names {
-		file := filepath.Join(dir, name)
-		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil { //nolint:gosec // it is for git
-			return fmt.Errorf("writing the site: %w", err)
-		}
+	if err := writeFiles(dir, files); err != nil {
+		return fmt.Errorf("writing the site: %w", err)
+	}
 
-		if err := os.WriteFile(file, files[name], 0o644); err != nil { //nolint:gosec // it is for git
-			return fmt.Errorf("writing the site: %w", err)
-		}
+	if err := writeSchemas(dir); err != nil {
+		return err
 	}
 
 	s.note("%s",
 		output.OneLine(fmt.Sprintf("wrote the site %s for organization %s: edit %s, then run muster plan %s",
 			name, org, filepath.Join(dir, site.SiteFile), dir)))
+	return nil
+}
+
+// writeSchemas writes the JSON Schemas for editors into the site in dir, where Git ignores them.
+func writeSchemas(dir string) (err error) {
+	files := map[string][]byte{".schema/.gitignore": []byte("*\n")}
+	for _, kind := range []string{"site", "application"} {
+		if files[".schema/"+kind+".json"], err = site.Schema(kind); err != nil {
+			return err
+		}
+	}
+
+	return writeFiles(dir, files)
+}
+
+// writeFiles writes files below dir, and creates their directories. Neither a name nor a symbolic link can lead out of
+// dir. Everyone may read the files.
+func writeFiles(dir string, files map[string][]byte) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // it has no secrets
+		return err
+	}
+
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close() //nolint:errcheck // only the directory is open
+
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		file := filepath.Join(".", name)
+		if err := root.MkdirAll(filepath.Dir(file), 0o755); err != nil {
+			return err
+		}
+
+		if err := root.WriteFile(file, files[name], 0o644); err != nil {
+			return err
+		}
+	}
+
 	return nil
 }

@@ -357,7 +357,7 @@ func TestNewSiteAndExampleApplyAsTheyAre(t *testing.T) {
 	e := exported{sh, filepath.Join(sh.dir, "new")}
 	e.ok("init --org other " + e.folder)
 	e.edit("muster.yaml", `organization: "other"`, "organization: acme")
-	e.expect("init "+e.folder, exitConflict, "exists already")
+	e.expect("init "+e.folder, exitDone, "exists already")
 	e.expect("validate "+e.folder, exitDone, "site new is valid")
 	e.ok("host label Dev/web1 role=example --detach")
 	if got := e.ok("apply " + e.folder + " --dry-run"); !strings.Contains(got, "+Welcome to web1.") {
