@@ -54,7 +54,7 @@ parameters:
   - key: node_exporter_users
     description: users who may read the metrics, with the bcrypt hashes of their passwords; if it is empty, anyone can read them
     value: {}
-    schema: {type: object, secret: true, additionalProperties: {type: string, pattern: '^\$2[aby]\$'}}
+    schema: {type: object, additionalProperties: {type: string, secret: true, pattern: '^\$2[aby]\$'}}
   - key: node_exporter_take_over
     description: install even if hand-made flags are lost
     value: false
