@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -33,7 +34,7 @@ func TestFreeMarkerFormsOfJinjaGiveWhatThePageSays(t *testing.T) {
 	t.Parallel()
 	const page = "docs/get-started/from-ansible.md"
 	blocks := blocksOf(t, page)
-	settings := textFile(t, "settings.json", blocks[len(blocks)-1].Text)
+	settings := strings.ReplaceAll(blocks[len(blocks)-1].Text, "\n", "")
 	_, table, _ := strings.Cut(mustRead(t, filepath.Join(repository, page)),
 		"| Jinja | FreeMarker | Result |\n|---|---|---|\n")
 	rows := regexp.MustCompile("(?m)^\\| `.*` \\| `(.*)` \\| `(.*)` \\|$").FindAllStringSubmatch(table, -1)
@@ -42,8 +43,10 @@ func TestFreeMarkerFormsOfJinjaGiveWhatThePageSays(t *testing.T) {
 	}
 
 	for _, row := range rows {
-		p := begin(t, "app", "render", "--data", settings, "--template", textFile(t, "template", row[1]))
-		if code := p.wait(); code != 0 || p.stdout.String() != row[2] {
+		site := fmt.Sprintf("site: s\nroles: {r: {hosts: '*', applications: [a]}}\n"+
+			"applications: {a: {defaults: %s, files: [{path: /f, content: %q}]}}", settings, row[1])
+		p := begin(t, "render", textFile(t, "muster.yaml", site))
+		if code := p.wait(); code != 0 || p.stdout.String() != "==> /f <==\n"+row[2]+"\n" {
 			t.Errorf("%s gives %q, not %q: %s", row[1], p.stdout.String(), row[2], p.stderr.String())
 		}
 	}

@@ -132,15 +132,7 @@ func (p *program) wait() int {
 // muster runs a command and waits for its end.
 func muster(t *testing.T, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
-	return musterWithInput(t, "", args...)
-}
-
-// musterWithInput is muster with a standard input.
-func musterWithInput(t *testing.T, stdin string, args ...string) (stdout, stderr string, code int) {
-	t.Helper()
-	cmd := exec.Command(musterProgram(t), args...)
-	cmd.Stdin = strings.NewReader(stdin)
-	p := beginCommand(t, cmd)
+	p := begin(t, args...)
 	code = p.wait()
 	return p.stdout.String(), p.stderr.String(), code
 }

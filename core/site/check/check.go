@@ -22,6 +22,8 @@ type Report struct {
 	Tree     *site.Tree // may be nil if there are mistakes
 	Mistakes []string   // what the server would refuse, or what would fail on hosts
 	Warnings []string   // what is probably not meant
+
+	checker *checker
 }
 
 // Check reads the site in dir without its secrets, and returns everything that is wrong with it. It returns an error
@@ -49,7 +51,7 @@ func Check(ctx context.Context, dir string) (Report, error) {
 		c.warnings = append(c.warnings, tree.IgnoredFiles()...)
 	}
 
-	return Report{tree, sortByPosition(c.mistakes), sortByPosition(c.warnings)}, ctx.Err()
+	return Report{tree, sortByPosition(c.mistakes), sortByPosition(c.warnings), c}, ctx.Err()
 }
 
 // Warnings is like Check for a valid site, but renders nothing and returns only the warnings.

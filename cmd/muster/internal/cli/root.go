@@ -36,8 +36,8 @@ func tree() []section {
 	return []section{
 		{"Get started", []command{loginCommand(), initCommand(), statusCommand(), webCommand()}},
 		{"Configure", []command{
-			validateCommand(), planCommand(), applyCommand(), exportCommand(), roleCommand(), appCommand(), libraryCommand(),
-			settingCommand(), secretCommand(),
+			validateCommand(), renderCommand(), planCommand(), applyCommand(), exportCommand(), roleCommand(), appCommand(),
+			libraryCommand(), settingCommand(), secretCommand(),
 		}},
 		{"Roll out", []command{
 			promoteCommand(), revertCommand(), rolloutCommand(), revisionCommand(), approvalCommand(), workflowCommand(),

@@ -28,10 +28,10 @@ is stored outside the site, declare its key under the application's parameters.
 
 The command prints each mistake with its file and line, and exits with status 64 if it finds any. It
 also warns about likely mistakes, such as Jinja syntax or a setting that nothing reads. To check what
-depends on your real hosts, run muster plan.`,
+depends on your real hosts, run muster plan. To see the rendered files, run muster render.`,
 		example: `  muster validate
   muster validate ./site --strict
-  muster validate --schema site > .schema/site.json`,
+  muster validate --schema roles > .schema/roles.json`,
 		flags: func(f *pflag.FlagSet) {
 			f.Bool("strict", false, "treat warnings as mistakes")
 			f.String("schema", "",
@@ -55,25 +55,9 @@ func validateSite(s *session) error {
 		return err
 	}
 
-	dir, err := s.siteDirectory()
+	report, err := checkSite(s, s.text("strict") == "true")
 	if err != nil {
 		return err
-	}
-
-	isStrict := s.text("strict") == "true"
-	report, err := check.Check(s.ctx, dir)
-	if err != nil {
-		return usageError(err)
-	}
-
-	if isStrict {
-		report.Mistakes = append(report.Mistakes, report.Warnings...)
-		report.Warnings = nil
-	}
-
-	s.noteWarnings(report.Warnings)
-	if len(report.Mistakes) > 0 {
-		return listMistakes(s, report.Mistakes)
 	}
 
 	summary := fmt.Sprintf("site %s is valid: %d objects", report.Tree.Site, len(report.Tree.Objects))
@@ -83,6 +67,32 @@ func validateSite(s *session) error {
 
 	s.note("%s", output.OneLine(summary))
 	return nil
+}
+
+// checkSite checks the site in the command's argument without a server, and prints the warnings. It returns a usage
+// error if the site has mistakes. If isStrict is set, warnings count as mistakes.
+func checkSite(s *session, isStrict bool) (check.Report, error) {
+	dir, err := s.siteDirectory()
+	if err != nil {
+		return check.Report{}, err
+	}
+
+	report, err := check.Check(s.ctx, dir)
+	if err != nil {
+		return report, usageError(err)
+	}
+
+	if isStrict {
+		report.Mistakes = append(report.Mistakes, report.Warnings...)
+		report.Warnings = nil
+	}
+
+	s.noteWarnings(report.Warnings)
+	if len(report.Mistakes) > 0 {
+		return report, listMistakes(s, report.Mistakes)
+	}
+
+	return report, nil
 }
 
 // readSite reads a site with its secrets, for comparing it with the server. It renders nothing, because the server does
