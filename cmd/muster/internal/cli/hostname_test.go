@@ -106,6 +106,7 @@ func TestInventoryRunsInReferenceNameTheirHosts(t *testing.T) {
 			t.Fatalf("%s has no such command", name)
 		}
 
-		sh.ok(string(found[1]) + " --dry-run")
+		// The command gets as far as selecting the host, which has no agent here.
+		sh.expect(string(found[1])+" --dry-run", exitTasksFailed, "Dev/web1: it has no agent")
 	}
 }
