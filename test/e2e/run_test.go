@@ -132,7 +132,15 @@ func (p *program) wait() int {
 // muster runs a command and waits for its end.
 func muster(t *testing.T, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
-	p := begin(t, args...)
+	return musterWithInput(t, "", args...)
+}
+
+// musterWithInput is muster with a standard input.
+func musterWithInput(t *testing.T, stdin string, args ...string) (stdout, stderr string, code int) {
+	t.Helper()
+	cmd := exec.Command(musterProgram(t), args...)
+	cmd.Stdin = strings.NewReader(stdin)
+	p := beginCommand(t, cmd)
 	code = p.wait()
 	return p.stdout.String(), p.stderr.String(), code
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -21,7 +22,7 @@ func delimiterFlags(f *pflag.FlagSet) {
 	f.String("end", "", "`TEXT` that closes an expression in the template (default })")
 }
 
-// appRenderCommand declares "muster app render", which shows what templates produce for a host.
+// appRenderCommand declares "muster app render", which shows what templates produce, with or without a server.
 func appRenderCommand() command {
 	return command{
 		use:   "render [APPLICATION] [FILE]",
@@ -31,16 +32,30 @@ With FILE, print that file of an installed application as it would be written on
 is saved, and secrets are masked.
 
 With --template, render a local template with the settings of a host, or of an application on that
-host. To render the files of a site without a server, use muster render.`,
+host. To render it without a server, pass the settings in a JSON file with --data instead of --host.
+If the template has an error, the command then prints "line N, column N: ..." and exits with status
+1.`,
 		example: `  muster app render nginx --host web1
   muster app render nginx nginx.conf --host web1
   muster app render -f nginx.yaml --host web1
-  muster app render nginx --template nginx.conf --host web1`,
+  muster app render nginx --template nginx.conf --host web1
+  muster app render --template nginx.conf --data settings.json`,
 		in:      []string{"env", "host"},
 		secrets: true,
 		run:     renderApp,
 		flags:   fileFlag("render the application in this JSON or YAML `FILE`; - reads standard input"),
 		variants: []command{
+			{
+				when:   "data",
+				use:    "render",
+				access: offline,
+				raw:    true,
+				run:    renderTemplate,
+				flags: func(f *pflag.FlagSet) {
+					delimiterFlags(f)
+					f.String("data", "", "take the settings for --template from this JSON `FILE`; - reads standard input")
+				},
+			},
 			{
 				when:    "template",
 				use:     "render [APPLICATION]",
@@ -64,6 +79,58 @@ func renderApp(s *session) error {
 
 	s.reported = true // the request is a POST, but changes nothing
 	return command{route: "host.preview", extra: 1, request: expandRequest, send: printExpansion}.call(s)
+}
+
+// renderTemplate implements "muster app render --data", which renders a template with JSON data and needs no server. A
+// template error is printed without the usual prefix, and nothing is written to standard output.
+func renderTemplate(s *session) error {
+	file := s.text("template")
+	data := s.text("data")
+	opts := freemarker.Options{Start: s.text("start"), End: s.text("end")}
+	switch {
+	case file == "" || data == "":
+		return usagef("rendering without a server needs both files: pass --template FILE and --data FILE")
+	case file == "-" && data == "-":
+		return usagef("standard input can be read only once: pass a file to either --template or --data")
+	}
+
+	text, err := renderWithData(s, file, data, opts)
+	if wrong := new(freemarker.Error); errors.As(err, &wrong) {
+		s.note("%s", err)
+		return &statusError{exitFailed, err, true}
+	}
+
+	if err != nil {
+		return err
+	}
+
+	_, err = io.WriteString(s.out.W, text)
+	return err
+}
+
+func renderWithData(s *session, file, data string, opts freemarker.Options) (string, error) {
+	src, err := readLimited(s, file, freemarker.MaxTemplateBytes)
+	if err != nil {
+		return "", err
+	}
+
+	raw, err := readLimited(s, data, freemarker.MaxDataBytes)
+	if err != nil {
+		return "", err
+	}
+
+	budget := freemarker.NewBudget(s.ctx)
+	t, err := freemarker.Parse(budget, file, string(src), opts)
+	if err != nil {
+		return "", err
+	}
+
+	values, err := freemarker.DecodeJSON(raw)
+	if err != nil {
+		return "", fmt.Errorf("the data: %w", err)
+	}
+
+	return t.Render(budget, values)
 }
 
 // readLimited reads a file, or standard input for "-". It reads one byte more than the limit, so that the renderer can
