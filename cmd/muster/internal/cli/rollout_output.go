@@ -208,7 +208,9 @@ func (f *outputFollower) follow(ctx context.Context) error {
 	lastResponse := time.Now()
 
 	for {
+		start := time.Now()
 		out, err := f.fetch(ctx, index)
+		backoff := pollBackoff(start)
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
@@ -223,7 +225,12 @@ func (f *outputFollower) follow(ctx context.Context) error {
 		}
 
 		// Poll quickly at first, so that waiting for the next poll adds at most a tenth to the time of a short command.
-		sleep.For(ctx, min(max(time.Since(f.start)/10, firstOutputPoll), lastOutputPoll))
+		interval := min(max(time.Since(f.start)/10, firstOutputPoll), lastOutputPoll)
+		if interval == lastOutputPoll {
+			interval = max(interval, backoff)
+		}
+
+		sleep.For(ctx, interval)
 	}
 }
 

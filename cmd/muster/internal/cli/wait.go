@@ -166,14 +166,7 @@ func (s *session) waitForOutcome(ctx context.Context, r *report) error {
 	var watch blockedWatch
 	err := pollUntil(ctx, func() (bool, error) {
 		outcome, err := s.cl.GetOutcome(ctx, cmp.Or(org, s.org), client.InScope(scope))
-		if exitStatus(err) == exitUnreachable && len(s.nodes()) > 1 {
-			// Any node knows the outcome, and the command only reads from here on. A stored login is for one node, so
-			// connecting can fail. In that case, keep waiting for that node.
-			if other, err := s.connect(); err == nil {
-				s.cl = other
-			}
-		}
-
+		s.leaveDeadNode(err)
 		if err != nil {
 			return false, err
 		}
@@ -243,16 +236,33 @@ func isTransient(err error) bool {
 	return exitStatus(err) == exitUnreachable || model.CodeOf(err) == model.Unknown
 }
 
+// pollBackoff returns the minimum pause after a poll that began at start. The server reads every host of a rollout for
+// each poll, so polling a large one at the usual rate would slow it down.
+func pollBackoff(start time.Time) time.Duration { return min(4*time.Since(start), 2*time.Second) }
+
+// leaveDeadNode connects to another node if err says that the current one is unreachable. Only commands that have
+// finished writing may call it. A stored login is for one node, so the session then keeps that node.
+func (s *session) leaveDeadNode(err error) {
+	if exitStatus(err) != exitUnreachable || len(s.nodes()) < 2 {
+		return
+	}
+
+	if other, err := s.connect(); err == nil {
+		s.cl = other
+	}
+}
+
 // pollUntil calls check every pollInterval until it is done or fails, or ctx ends. It keeps polling through transient
 // errors, such as the ones during an election.
 func pollUntil(ctx context.Context, check func() (done bool, err error)) error {
 	for {
+		start := time.Now()
 		done, err := check()
 		if done || (err != nil && ctx.Err() == nil && !isTransient(err)) {
 			return err
 		}
 
-		if !sleep.For(ctx, pollInterval) {
+		if !sleep.For(ctx, max(pollInterval, pollBackoff(start))) {
 			return context.Cause(ctx)
 		}
 	}
