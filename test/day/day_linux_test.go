@@ -65,11 +65,11 @@ func (d *day) operations() []operation {
 		{applyName, func() { d.rollOut("apply", "--batch", "10%") }, d.checkApplied},
 		{"`muster apply` for Staging", d.applySharedSetting, checkStaged},
 		{"`muster promote`", func() { d.rollOut("promote", "Prod") }, checkPromoted},
+		{"Drift appears on a tenth of the hosts", d.drift, nil},
+		{"`muster promote` repairs that drift", func() { d.rollOut("promote", "Prod") }, checkPromoted},
 		{"`muster revert`", func() { d.rollOut("revert", d.lastRevision()) }, checkReverted},
 		{"`muster run`", d.runCommand, d.checkCommands},
 		{"`muster vuln list`", func() { d.expectOutput(sourceName(0), "vuln", "list") }, nil},
-		{"Drift appears on a tenth of the hosts", d.drift, nil},
-		{"`muster promote` repairs that drift", func() { d.rollOut("promote", "Prod") }, d.checkApplied},
 	}
 }
 
