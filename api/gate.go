@@ -430,7 +430,12 @@ func storeHeldWriteOnce(c *call, tx *state.Tx, held *heldError) (reply, error) {
 
 	// Applying a site twice has the same effect as once. That is not true for other requests, such as commands.
 	if c.site != "" {
-		if same, ok := gate.FindOpen(tx, row, c.body); ok {
+		same, err := findOrReplaceApply(c, tx, &row)
+		if err != nil {
+			return reply{}, err
+		}
+
+		if same != nil {
 			c.rollout = nil
 			return encode(http.StatusAccepted, describeRequest(c, tx.Untracked(), held.at, same))
 		}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -178,6 +179,13 @@ func finishSite(
 		return nil, err
 	}
 
+	// A commit that needs no approval, such as the revert of a waiting one, makes the earlier request obsolete too.
+	if !tx.IsDryRun() && c.gates.stored == nil && len(state.Changed[model.SiteRow](tx)) > 0 {
+		if err := gate.WithdrawApplies(tx, at.org.ID, c.caller.asActor(), model.StoredApply{Site: doc.Site}); err != nil {
+			return nil, err
+		}
+	}
+
 	// The review of a stored request has no differences, because they show what its author may see.
 	if c.isDryRun {
 		result := compared.Result(tx.Untracked())
@@ -209,6 +217,33 @@ func finishSite(
 		IsPartial: isPartial,
 		Handover:  rollout.HandoverOf(tx, at.org.ID, awaitsPromotion),
 	})
+}
+
+// findOrReplaceApply sets row.Apply for an apply that has to wait, and returns the stored request that already covers
+// it. If there is none, it withdraws the request that row replaces, and returns nil.
+func findOrReplaceApply(c *call, tx *state.Tx, row *model.StoredRequestRow) (*model.StoredRequestRow, error) {
+	doc, err := decodeSite(c)
+	if err != nil {
+		return nil, err
+	}
+
+	// Repairs change whenever a machine does, so they don't identify an apply.
+	trial := *c
+	trial.repairs = rollout.Repairs{}
+	trial.query = maps.Clone(c.query)
+	trial.query.Set("no_repair", "true")
+	edits, err := tryPlan(&trial, tx.Before())
+	if err != nil {
+		return nil, err
+	}
+
+	digest := state.Digest(model.ToJSON([]any{edits.ID, doc.Base, doc.SiteSource, row.At}))
+	row.Apply = model.StoredApply{Site: doc.Site, Hotfix: doc.Hotfix, Digest: digest}
+	if same, err := gate.FindApply(tx, *row, !c.flag("no_repair", false)); same != nil || err != nil {
+		return same, err
+	}
+
+	return nil, gate.WithdrawApplies(tx, row.OrgID, row.Actor, row.Apply)
 }
 
 // describeCommit returns a suffix for the audit message of an apply, with its Git commit, author and message.

@@ -22,6 +22,13 @@ const (
 // Open reports whether the write may still be made.
 func (s RequestState) Open() bool { return s == RequestWaiting || s == RequestScheduled }
 
+// StoredApply identifies what a stored request for a site applies. Unlike its StoredWrite, it outlasts the request.
+type StoredApply struct {
+	Site   string `json:"site"`
+	Hotfix string `json:"hotfix,omitempty"` // name of the environment
+	Digest string `json:"digest"`           // of the commit, the message, and the plan without its repairs
+}
+
 // StoredWrite is a request to the API, kept so that it can run later.
 type StoredWrite struct {
 	Method  string   `json:"method"`
@@ -46,6 +53,7 @@ type StoredRequestRow struct {
 	Description string       `json:"description"`
 	Write       StoredWrite  `json:"write,omitzero"` // deleted when the request ends
 	State       RequestState `json:"state"`
+	Apply       StoredApply  `json:"apply,omitzero"` // set if the request applies a site
 
 	EnvID   string   `json:"envId,omitempty"` // environment in the request's path
 	HostID  string   `json:"hostId,omitempty"`

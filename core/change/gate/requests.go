@@ -3,7 +3,6 @@ package gate
 import (
 	"cmp"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -31,19 +30,6 @@ func List(r state.Reader, orgID string) []*model.StoredRequestRow {
 		return cmp.Or(b.Created.Compare(a.Created), cmp.Compare(b.ID, a.ID))
 	})
 	return rows
-}
-
-// FindOpen returns the open request that equals the one that Store would store for row and body, if there is one.
-func FindOpen(r state.Reader, row model.StoredRequestRow, body []byte) (*model.StoredRequestRow, bool) {
-	row.Write.Body = state.Digest(body)
-	for _, other := range List(r, row.OrgID) {
-		current, _ := StateOf(r, other)
-		if current.Open() && other.Actor == row.Actor && other.At.Equal(row.At) && reflect.DeepEqual(other.Write, row.Write) {
-			return other, true
-		}
-	}
-
-	return nil, false
 }
 
 // Store stores a request to run later, because the gates' verdict says that it must wait for an approval or a
