@@ -106,10 +106,9 @@ func createEnrollToken(c *call, tx *state.Tx, at scope) (any, error) {
 		return nil, err
 	}
 
-	if doc.Observe {
-		if err := enrollment.SetTokenObserves(tx, at.org.ID, id); err != nil {
-			return nil, err
-		}
+	// Ephemeral hosts need no further permission, because this route and retiring a host both require deploy.
+	if err := enrollment.SetTokenModes(tx, at.org.ID, id, doc.Observe, doc.Ephemeral); err != nil {
+		return nil, err
 	}
 
 	row, err := enrollment.SetTokenDefaults(tx, at.org.ID, id, doc.Labels, doc.Applications)
@@ -144,6 +143,7 @@ func enrollToken(r state.Reader, at scope, token *model.EnrollToken) spec.Enroll
 		Labels:       token.Labels,
 		TakeOver:     token.TakeOver,
 		Observe:      token.Observe,
+		Ephemeral:    token.Ephemeral,
 	}
 
 	// A token gets its owner at the end of the request that creates it.

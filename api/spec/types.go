@@ -194,6 +194,8 @@ type EnrollTokenRequest struct {
 	// TakeOver is true if a machine may take over any host with its name that has no machine, even a host with secrets or
 	// different labels.
 	TakeOver bool `json:"takeOver,omitempty"`
+	// Ephemeral makes Muster retire each host that has been offline for this long, such as "15m". The minimum is 5m.
+	Ephemeral string `json:"ephemeral,omitempty"`
 	// Observe is true if the hosts that enroll are observed, so that Muster changes nothing on them.
 	Observe bool `json:"observe,omitempty"`
 }
@@ -215,6 +217,8 @@ type EnrollToken struct {
 	// TakeOver is true if machines may take over hosts that have secrets or different labels.
 	TakeOver bool `json:"takeOver,omitempty"`
 	Observe  bool `json:"observe,omitempty"` // its hosts are observed, so Muster changes nothing on them
+	// Ephemeral is how long its hosts may be offline before Muster retires them.
+	Ephemeral string `json:"ephemeral,omitempty"`
 	// Line is the shell command that installs the agent. It contains the token.
 	Line     string   `json:"line,omitempty"`
 	Warnings []string `json:"warnings,omitempty"` // why the line may not work

@@ -16,6 +16,9 @@ type Agent struct {
 	TokenID    string    `json:"tokenId"`    // the token with which it enrolled
 	Enrolled   time.Time `json:"enrolled"`
 
+	// Ephemeral is how long the agent may be offline before its host is retired, such as "15m", or "" for no limit.
+	Ephemeral string `json:"ephemeral,omitempty"`
+
 	SealingSerial uint64        `json:"sealingSerial,omitempty"` // rises with each new SealingKey
 	OrgKeys       OrgPublicKeys `json:"orgKeys"`                 // organization keys that the agent last reported trusting
 
@@ -38,9 +41,14 @@ func (*Agent) Table() string { return "agent" }
 // Key returns the agent's id.
 func (a *Agent) Key() string { return a.ID }
 
-// Ranges lists the agent among all agents, under its organization, and under its host.
+// Ranges lists the agent among all agents, under its organization and its host, and among the ephemeral agents.
 func (a *Agent) Ranges() []string {
-	return []string{AllAgents, AgentsOf(a.OrgID), AgentOfHost(a.HostID)}
+	ranges := []string{AllAgents, AgentsOf(a.OrgID), AgentOfHost(a.HostID)}
+	if a.Ephemeral != "" {
+		ranges = append(ranges, EphemeralAgents, EphemeralAgentsOf(a.OrgID))
+	}
+
+	return ranges
 }
 
 // Parent returns the host that the agent stands for.
@@ -48,6 +56,12 @@ func (a *Agent) Parent() (table, key string) { return "host", a.HostID }
 
 // AllAgents is the range of all agents.
 const AllAgents = "all"
+
+// EphemeralAgents is the range of the agents of all ephemeral hosts.
+const EphemeralAgents = "ephemeral"
+
+// EphemeralAgentsOf returns the range of the agents of an organization's ephemeral hosts.
+func EphemeralAgentsOf(orgID string) string { return "ephemeral/" + orgID }
 
 // AgentsOf returns the range of an organization's agents.
 func AgentsOf(orgID string) string { return "org/" + orgID }
@@ -163,6 +177,8 @@ type EnrollToken struct {
 	TakeOver bool `json:"takeOver,omitempty"` // machines may become hosts that have secrets or other labels, by their name
 
 	Observe bool `json:"observe,omitempty"` // its hosts are observed
+
+	Ephemeral string `json:"ephemeral,omitempty"` // becomes Agent.Ephemeral
 
 	// HostID restricts the token to one host's machine. If it is empty, any host in the environment can use the token.
 	HostID    string `json:"hostId,omitempty"`

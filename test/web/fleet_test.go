@@ -349,3 +349,15 @@ func TestHostTabsReadFilesRunCommandsAndRetry(t *testing.T) {
 	p.Press(kb.Tab + kb.Enter)
 	p.Wait(`/^Time,Kind,What happened,Result,By\n.*,Change,.*,failed,admin\n$/.test(window.copied)`)
 }
+
+func TestEnrollmentFormCreatesAnEphemeralToken(t *testing.T) {
+	t.Parallel()
+	s := lab.Organization(t, "Autoscaled").NewUser("scaler", "{O}/groups/admin")
+	p := s.Open("/")
+	p.Fill("Retire when offline for", "15m")
+	p.See("--ephemeral 15m")
+	p.Screenshots("ephemeral-token")
+	p.Click("Create command")
+	p.See("Waiting for an agent")
+	s.WaitFor("{E}/enrolltokens/", `"15m"`)
+}

@@ -53,7 +53,7 @@ func (j *judge) mayHaveCaused(list *model.RolloutRow) bool {
 // judgeReader records that a host lacks the host list in a setting.
 func (j *judge) judgeReader(setting model.OwnerKeys, reader delivery.ListReader) {
 	h := j.hosts[reader.HostID]
-	if h == nil || j.explained[reader.HostID] {
+	if h == nil || j.explained[reader.HostID] || j.hasDeparted(reader.HostID) {
 		return
 	}
 

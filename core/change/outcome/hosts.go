@@ -46,6 +46,8 @@ func (j *judge) judgeHosts() error {
 		j.judgeOpenRollout(open)
 	}
 
+	j.judgeDepartures(selected)
+
 	var failedChecks map[string]*model.RolloutRow
 	if j.isDeployment() {
 		isDelivery := func(ro *model.RolloutRow) bool { return j.isDelivery(ro.Key()) }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -42,6 +43,8 @@ type judge struct {
 	hosts     map[string]*host          // all hosts of the organization, by ID
 	explained map[string]bool           // IDs of the hosts whose state a rollout or a host list accounts for
 	origins   map[string]rollout.Origin // by the rollout's key
+
+	departures map[string]*agents.Departure // by host ID
 }
 
 // cause is what the hosts of a finding have in common.
@@ -85,6 +88,7 @@ func Get(caller Caller, scope model.OutcomeScope) (model.Outcome, error) {
 		state.Admit(j.State, j.OrgID)
 	}
 
+	j.departures = agents.Departures(j.State, model.EphemeralAgentsOf(j.OrgID))
 	for _, id := range scope.Rollouts {
 		j.judgeOwnRollout(id)
 	}

@@ -86,7 +86,11 @@ func (j *judge) judgeProgress(
 	case isActive:
 		for _, h := range append(hostsIn(model.RolloutPending), hostsIn(model.RolloutRunning)...) {
 			j.explained[h.UUID] = true
-			j.add(j.blockedCause(p.ID, p.State, h), h.Reason, fullName(h))
+			if j.isExcused(p, h) {
+				j.add(note(departedNote), "", fullName(h))
+			} else {
+				j.add(j.blockedCause(p.ID, p.State, h), h.Reason, fullName(h))
+			}
 		}
 	case p.Failed > 0:
 	case p.State == model.RolloutReverted:
@@ -165,6 +169,7 @@ func (j *judge) judgeOpenRollout(open rollout.Unfinished) {
 		case h == nil:
 		case isOwn:
 			j.explained[waiting.UUID] = true
+		case j.hasDeparted(waiting.UUID) && !open.Unreleased && open.State == model.RolloutRunning:
 		case j.hasDelivered(h, open.Key()) || (h.isVisible && h.isUpdating() && j.isJudged(h)):
 			j.judgeWaitingHost(open, h, waiting)
 		}

@@ -219,6 +219,7 @@ func enrollWith(tx *state.Tx, token *model.EnrollToken, request Enrollment) (*mo
 		SealingKey: request.SealingKey,
 		TokenID:    request.TokenID,
 		Enrolled:   tx.Now(),
+		Ephemeral:  token.Ephemeral,
 	}
 
 	// If a restore has lost a key rotation, the token trusts newer keys than the organization has. Rotate past them.

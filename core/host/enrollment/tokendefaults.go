@@ -2,6 +2,7 @@ package enrollment
 
 import (
 	"slices"
+	"time"
 
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/lookup"
@@ -41,14 +42,29 @@ func SetTokenDefaults(
 	return token, state.Put(tx, token)
 }
 
-// SetTokenObserves makes the hosts that enroll with a token observed. It can fail with a NotFound error.
-func SetTokenObserves(tx *state.Tx, orgID, tokenID string) error {
+// minEphemeral leaves an ephemeral host time to reboot.
+const minEphemeral = 5 * time.Minute
+
+// SetTokenModes sets whether the hosts that enroll with a token are observed, and after how long offline they are
+// retired, which is "" for never. Call it after SetTokenHosts. It can fail with a NotFound or Invalid error.
+func SetTokenModes(tx *state.Tx, orgID, tokenID string, observe bool, ephemeral string) error {
 	token, ok := state.Edit[model.EnrollToken](tx, tokenID)
 	if !ok || token.OrgID != orgID {
 		return model.Errorf(model.NotFound, "unknown enrollment token")
 	}
 
-	token.Observe = true
+	switch {
+	case ephemeral == "":
+	case model.ParseDuration(ephemeral) < minEphemeral || len(ephemeral) > 20:
+		return model.Errorf(model.Invalid, "ephemeral is %.40q: specify a duration of at least 5m, so that a host "+
+			"survives a reboot", ephemeral)
+	case token.HostID != "" || token.TakeOver:
+		return model.Errorf(model.Invalid, "an ephemeral token is for new hosts, because Muster will delete them: "+
+			"omit host and takeOver")
+	}
+
+	token.Observe = observe
+	token.Ephemeral = ephemeral
 	return state.Put(tx, token)
 }
 

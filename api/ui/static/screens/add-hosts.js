@@ -49,6 +49,7 @@ export function Enroll({ org }) {
   const { total } = useFleet(org);
   const [chosen, setChosen] = useState("");
   const [observe, setObserve] = useState(false);
+  const [ephemeral, setEphemeral] = useState("");
   const [created, setCreated] = useState(undefined);
   if (created) return html`<${InstallLine} org=${org} ...${created} />`;
   if (!data) return html`<${ErrorMessage} error=${error} />`;
@@ -64,13 +65,13 @@ export function Enroll({ org }) {
   const request = {
     method: "POST",
     path: orgPath(org, "environments", env, "enrolltokens", ""),
-    body: { uses: 0, expires: "24h", observe },
+    body: { uses: 0, expires: "24h", observe, ephemeral },
   };
   return html`
     <${WriteForm}
       request=${request}
       verb="Create command"
-      command=${command("token", "create", { observe, org, env })}
+      command=${command("token", "create", { observe, ephemeral, org, env })}
       onDone=${(answer) => setCreated({ token: answer.data, before: total })}
     >
       <${Field}
@@ -86,6 +87,12 @@ export function Enroll({ org }) {
         help="Muster changes nothing on them, and reports each difference as drift."
         value=${observe}
         onInput=${setObserve}
+      />
+      <${Field}
+        label="Retire when offline for"
+        help="For machines that an autoscaler destroys, enter a time such as 15m. Leave it empty to keep offline hosts."
+        value=${ephemeral}
+        onInput=${setEphemeral}
       />
     <//>
   `;

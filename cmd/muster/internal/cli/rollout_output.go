@@ -507,7 +507,7 @@ func (f *outputFollower) finish(ctx context.Context, unfinished []model.OutputGr
 	// Nothing has failed, but we stopped waiting for hosts that are offline.
 	progress := result.Rollouts[0]
 	isHealthy := progress.State == model.RolloutRunning || progress.State == model.RolloutSucceeded
-	if len(unfinished) > 0 && isHealthy && progress.Failed == 0 {
+	if len(unfinished) > 0 && isHealthy && progress.Failed == 0 && result.State != model.OutcomeSucceeded {
 		outcome = unfinishedf("some hosts are offline, and will run the command if they reconnect in time: see "+
 			"muster rollout output %s", progress.ID)
 	}

@@ -98,7 +98,7 @@ func listTokens(s *session) error {
 
 	return printStructs(s, tokens, output.Columns("ID", "id", "ENVIRONMENT", "environment", "USES", "uses", "USED", "used",
 		"EXPIRES", "expires", "LABELS", "labels", "APPLICATIONS", "applications", "HOST", "host", "TAKE OVER", "takeOver",
-		"OWNER", "owner"))
+		"EPHEMERAL", "ephemeral", "OWNER", "owner"))
 }
 
 // deleteToken deletes a token. Without --env, it first finds the token's environment.
@@ -139,7 +139,10 @@ applications that you pass here, and joins the roles that match it. You can omit
 only one environment.
 
 If a host with that name already exists and has no machine, the server becomes that host. If the
-existing host has secrets or different labels, you must allow this with --host or --take-over.`,
+existing host has secrets or different labels, you must allow this with --host or --take-over.
+
+For servers that an autoscaler creates and destroys, pass --ephemeral, and use the output as their
+user data. Muster retires each of these hosts once it has been offline for that long.`,
 		flags: func(f *pflag.FlagSet) {
 			f.Int("uses", 0, "`NUMBER` of servers that can enroll with the token (default: no limit)")
 			f.String("expires", "24h", "`DURATION` after which the token expires")
@@ -150,6 +153,7 @@ existing host has secrets or different labels, you must allow this with --host o
 			f.Bool("take-over", false,
 				"let servers become existing hosts with the same name, even hosts that have secrets or different labels")
 			f.Bool("observe", false, "enroll the hosts in observe mode, so that Muster changes nothing on them")
+			f.String("ephemeral", "", "retire each enrolled host after it has been offline for this `DURATION`, at least 5m")
 			tokenOnlyFlag(f)
 		},
 		request: func(s *session, op *client.Op) error {
@@ -172,6 +176,7 @@ existing host has secrets or different labels, you must allow this with --host o
 				Host:         s.text("host"),
 				TakeOver:     s.on("take-over"),
 				Observe:      s.on("observe"),
+				Ephemeral:    s.text("ephemeral"),
 			}
 
 			return err
@@ -209,6 +214,11 @@ func printInstallLine(s *session, op client.Op) error {
 	if t.Line != "" {
 		text = t.Line
 		s.note("# Paste this line on %s until %s. Keep it secret.", machines, output.ReadableTime(t.Expires))
+	}
+
+	// cloud-init runs user data only if it starts like a script. An interactive shell may choke on that line.
+	if t.Line != "" && (t.Ephemeral != "" || !output.IsTerminal(s.cmd.OutOrStdout())) {
+		text = "#!/bin/sh\n" + text
 	}
 
 	_, err := fmt.Fprintln(s.out.W, text)

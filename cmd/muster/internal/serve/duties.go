@@ -96,6 +96,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "lists of hosts", Run: d.onNode(listHosts)},
 		{Name: "rollouts", Run: d.runRollouts},
 		{Name: "retries", Run: d.runRetries},
+		{Name: "ephemeral hosts", Run: d.retireEphemeralHosts},
 		{Name: "stages", Run: d.runStages},
 		{Name: "stored requests", Run: d.runStoredRequests},
 		{Name: "old rollouts", Run: delayed(d.cleanRollouts)},
@@ -185,6 +186,12 @@ func (d *duties) runRollouts(ctx context.Context, lead *cluster.Lead) error {
 // runRetries is the duty that retries the changes that have failed in a download or a command with retry.
 func (d *duties) runRetries(ctx context.Context, lead *cluster.Lead) error {
 	return rollout.Retrier{Store: lead, Log: d.log.With("part", "retries")}.Run(ctx)
+}
+
+// retireEphemeralHosts is the duty that retires the ephemeral hosts that have been offline for too long.
+func (d *duties) retireEphemeralHosts(ctx context.Context, lead *cluster.Lead) error {
+	retirer := &rollout.Retirer{Store: lead, Log: d.log.With("part", "ephemeral hosts")}
+	return retirer.Run(ctx)
 }
 
 func (d *duties) actionWorld() rollout.World {
