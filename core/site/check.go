@@ -33,6 +33,19 @@ func names(v any) (all []string) {
 	return all
 }
 
+// UnreadSecrets returns the paths of the masked secrets of a site that was read without its secrets.
+func (t *Tree) UnreadSecrets() (paths []string) {
+	if !t.all().hasUnread {
+		return nil
+	}
+
+	for _, o := range t.Objects {
+		paths = append(paths, o.missingSecrets(nil)...)
+	}
+
+	return paths
+}
+
 // missingSecrets returns the paths of the secrets that a site's object declares without a value, and for which the
 // server has no value to keep. server is its version of the object, or nil.
 func (o *Object) missingSecrets(server *Object) (missing []string) {
@@ -50,7 +63,7 @@ func (o *Object) missingSecrets(server *Object) (missing []string) {
 
 	for _, at := range slices.Compact(slices.Sorted(slices.Values(unknown))) {
 		if !stored[at] {
-			missing = append(missing, strings.TrimSpace(o.home+" "+at))
+			missing = append(missing, strings.TrimPrefix(o.home+"/"+at, "/"))
 		}
 	}
 

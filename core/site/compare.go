@@ -309,8 +309,6 @@ func diffList(list string, current, o *Object) []Field {
 		}
 
 		switch {
-		case list == "settings" && serverItem == nil && isUnknownSecret(localItem):
-			// The secret cannot be created without its value. missingSecrets reports it.
 		case list == "settings" && isAlreadyGenerated(serverItem, localItem):
 			// A secret is generated only once.
 		case serverItem == nil:

@@ -107,6 +107,7 @@ type Tree struct {
 	ignored      []string        // files in the directory that describe nothing
 	warnings     []string        // about the password files in its trees
 	vaults       []*vaultSetting // the settings with !vault
+	hasUnread    bool            // it has masks because it was read without its secrets
 	whole        *Tree           // the tree that Only selected this one from, or nil
 	complete     map[string]bool // the collections of which the tree has all objects
 }

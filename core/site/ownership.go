@@ -65,6 +65,7 @@ func (c *Comparison) planOwnership(local, server *Tree) {
 	}
 
 	if len(conflicts) > 0 && !c.request.TakeOver {
+		c.result.MissingSecrets = nil
 		c.Refusal = model.Errorf(model.Conflict,
 			"%s; nothing was done: remove these from site %s, or pass --take-over to make it their owner",
 			model.SomeNames(conflicts), c.request.Site)

@@ -16,6 +16,7 @@ import (
 // after Record, or the compared state if nothing was written.
 func (c *Comparison) Result(r state.Reader) model.SiteComparison {
 	result := c.describe(c.manualEdits())
+	result.HidesSecrets = !c.org.Grants.At("", "").Has(model.PermSecrets)
 	if c.request.Hotfix == "" && len(result.Missing) == 0 {
 		result.Overridden = c.overridden(r)
 	}

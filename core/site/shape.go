@@ -22,6 +22,7 @@ const (
 	tagFile     = "!file"
 	tagJSONFile = "!jsonfile"
 	tagVault    = "!vault"
+	tagSOPS     = "!sops"
 	tagText     = "!text"
 	tagEnv      = "!env"
 	tagSetting  = "!setting"
@@ -32,7 +33,7 @@ const (
 )
 
 func allTags() []string {
-	return []string{tagFile, tagJSONFile, tagVault, tagText, tagEnv, tagSetting, tagHosts, tagSealed, tagRef, tagGenerate}
+	return append(yamldoc.SecretTags(), tagVault, tagText, tagSetting, tagHosts, tagSealed, tagRef, tagGenerate)
 }
 
 // shapeOf derives a shape, which describes the values allowed at one place in a site's YAML, from a Go type of the
@@ -121,8 +122,8 @@ func documentShape(t model.Type) *yamldoc.Shape {
 				Tags:      allTags(),
 				InnerTags: []string{tagRef},
 				Doc: "Any value, or !ref KEY, !generate LENGTH, !hosts SELECTOR, !sealed TEXT, !file PATH, !text PATH, " +
-					"!jsonfile PATH, !vault [PATH, ...], !env NAME, or !setting with fields like link and schema. " +
-					"!ref can also stand inside a value.",
+					"!jsonfile PATH, !vault [PATH, ...], !sops PATH#KEY, !env NAME, or !setting with fields like link and " +
+					"schema. !ref can also stand inside a value.",
 			},
 		})
 	}
@@ -210,7 +211,7 @@ var siteShape = sync.OnceValue(func() *yamldoc.Shape {
 func settingShape() *yamldoc.Shape {
 	s := shapeOf(reflect.TypeFor[model.Setting]())
 	s.Remove("key")
-	s.Fields["value"].Tags = []string{tagFile, tagJSONFile, tagText, tagEnv, tagRef}
+	s.Fields["value"].Tags = append(yamldoc.SecretTags(), tagText, tagRef)
 	s.Fields["value"].InnerTags = []string{tagRef}
 	return s
 }

@@ -30,6 +30,8 @@ type SiteOptions struct {
 	Getenv func(name string) string
 	// Vault decrypts the files of !vault. If it is nil, !vault gives a mask.
 	Vault *Vault
+	// SOPS decrypts the files of !sops. If it is nil, !sops gives a mask.
+	SOPS *SOPS
 	// IsCommit means that the directory is a copy of a Git commit, so that none of its files count as ignored.
 	IsCommit bool
 	// CacheDir is the directory below which applications from Git are cached. The default is the user's cache directory.
@@ -67,9 +69,10 @@ func ReadSitePartly(dir string, how SiteOptions) (*Tree, error) {
 	defer func() { _ = root.Close() }()
 
 	r := &siteReader{
-		how:     how,
-		nodes:   map[*Object]*yamldoc.Node{},
-		origins: map[*yamldoc.Node]origin{},
+		how:       how,
+		nodes:     map[*Object]*yamldoc.Node{},
+		origins:   map[*yamldoc.Node]origin{},
+		sopsFiles: map[string]*sopsFile{},
 		reader: reader{
 			root:     root,
 			dir:      dir,
@@ -170,9 +173,10 @@ type siteReader struct {
 	how   SiteOptions
 	nodes map[*Object]*yamldoc.Node // where each translated object is described
 
-	origins map[*yamldoc.Node]origin // by the node that describes an object
-	strays  []stray
-	fetched []*os.Root // of the applications from Git
+	origins   map[*yamldoc.Node]origin // by the node that describes an object
+	sopsFiles map[string]*sopsFile     // by path
+	strays    []stray
+	fetched   []*os.Root // of the applications from Git
 
 	inApplications int // how many of the mistakes have broken an application
 }

@@ -158,7 +158,8 @@ func (c *Comparison) refuseMissingSecrets(objects []*Object, onServer map[string
 		missing = append(missing, o.missingSecrets(onServer[o.home])...)
 	}
 
-	if len(missing) > 0 {
+	if len(missing) > 0 && c.Refusal == nil {
+		c.result.MissingSecrets = missing
 		c.Refusal = model.Errorf(model.Conflict,
 			"the site has masked secrets whose values the server does not provide: %s; nothing was done: write the values "+
 				"into the site, set them with muster secret set, or remove them", model.SomeNames(missing))

@@ -199,13 +199,11 @@ func numberAsString(v any, key string) {
 	}
 }
 
-// value converts a node to a JSON value, replacing !env and !file with the secrets that they refer to.
+// value converts a node to a JSON value, replacing tags such as !env with the secrets that they refer to.
 func (r *siteReader) value(n *yamldoc.Node) any {
 	switch {
-	case n.Tag == tagFile || n.Tag == tagEnv:
-		return r.secret(n)
-	case n.Tag == tagJSONFile:
-		return r.jsonSecret(n)
+	case hasSecretTag(n):
+		return r.secretValue(n)
 	case n.Tag == tagText:
 		return r.publicText(n)
 	case n.Tag == tagRef:
@@ -239,6 +237,33 @@ func (r *siteReader) value(n *yamldoc.Node) any {
 	return n.Scalar
 }
 
+// secretValue returns the value of a node with a secret tag, or a mask if the site is read without such secrets.
+func (r *siteReader) secretValue(n *yamldoc.Node) (value any) {
+	isRead := r.how.Getenv != nil
+	switch {
+	case n.Tag == tagSOPS:
+		isRead = r.how.SOPS != nil
+		value = r.sopsSecret(n)
+	case !isRead:
+	case n.Tag == tagJSONFile:
+		value = r.jsonSecret(n)
+	default:
+		value = r.secret(n)
+	}
+
+	if !isRead {
+		r.tree.hasUnread = true
+		return archive.Mask
+	}
+
+	// The server would keep its old secret, and the apply would succeed.
+	if archive.MaskedFields("", value) != nil {
+		r.Add(n, "%s: %s has the mask %s in place of a secret: store the real value there", n.Tag, n.Text(), archive.Mask)
+	}
+
+	return value
+}
+
 // hasSecretTag reports whether n, which may be nil, reads a secret.
 func hasSecretTag(n *yamldoc.Node) bool {
 	return n != nil && slices.Contains(yamldoc.SecretTags(), n.Tag)
@@ -263,7 +288,7 @@ func markSecret(doc *ordered.Object) {
 // jsonSecret is like secret for a !jsonfile node, whose file has a JSON value of any type.
 func (r *siteReader) jsonSecret(n *yamldoc.Node) any {
 	text := r.secret(n)
-	if r.how.Getenv == nil || text == "" {
+	if text == "" {
 		return text
 	}
 
@@ -278,13 +303,8 @@ func (r *siteReader) jsonSecret(n *yamldoc.Node) any {
 }
 
 // secret returns the secret that an !env or !file node refers to, and records a mistake if it is missing or invalid.
-// The trailing newline of a single-line file is removed. Without SiteOptions.Getenv, secret reads nothing and returns a
-// mask.
+// The trailing newline of a single-line file is removed.
 func (r *siteReader) secret(n *yamldoc.Node) string {
-	if r.how.Getenv == nil {
-		return archive.Mask
-	}
-
 	if n.Tag == tagEnv {
 		if r.how.Getenv(n.Text()) == "" {
 			r.Add(n, "!env: the variable %s is not set, or empty: set it to the secret", n.Text())

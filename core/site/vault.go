@@ -45,6 +45,7 @@ type vaultSetting struct {
 func (r *siteReader) addVault(owner *Object, n *yamldoc.Node, doc *ordered.Object) {
 	doc.SetValueForKey("value", archive.Mask)
 	markSecret(doc)
+	r.tree.hasUnread = r.tree.hasUnread || r.how.Vault == nil
 
 	setting := &vaultSetting{owner: owner, node: n, doc: doc}
 	r.tree.vaults = append(r.tree.vaults, setting)

@@ -83,6 +83,12 @@ type SiteComparison struct {
 	Refusal   string   `json:"refusal,omitempty"`  // why the site cannot be applied
 	Warnings  []string `json:"warnings,omitempty"` // about what stays although the site doesn't declare it
 
+	// HidesSecrets is whether the caller lacks the permission to compare the organization's secrets.
+	HidesSecrets bool `json:"hidesSecrets,omitempty"`
+	// MissingSecrets has the paths of the masked secrets for which the server has no value, if they are the only reason
+	// for Refusal.
+	MissingSecrets []string `json:"missingSecrets,omitempty"`
+
 	// Overridden lists the hosts on which a setting that no site owns takes precedence over the site's value.
 	Overridden []PlanGroup `json:"overridden,omitempty"`
 	// HasAddedSettings is whether someone has added settings other than secrets to the site's objects.

@@ -155,7 +155,7 @@ func fullParts() []part {
 		{
 			name:    "guides",
 			summary: "the guides that need guests or a hypervisor",
-			setup:   []string{setupLab},
+			setup:   []string{setupLab, "--conda sops opentofu"},
 			tests:   []selector{lab("./test/guides")},
 		},
 		{
@@ -214,8 +214,8 @@ func fullParts() []part {
 		},
 		{
 			name:    "services",
-			summary: "all other lab tests: RabbitMQ, HAProxy, mail, OpenID, S3, Prometheus, full disks",
-			setup:   []string{setupLab, "zsh fish", "--conda osv-scanner"},
+			summary: "all other lab tests: RabbitMQ, HAProxy, mail, OpenID, S3, SOPS, Prometheus, full disks",
+			setup:   []string{setupLab, "zsh fish", "--conda osv-scanner sops"},
 			tests:   []selector{lab("./..."), untagged("./cmd/muster/internal/cli", "TestCompletionScripts")},
 		},
 		{

@@ -21,14 +21,14 @@ import (
 
 // useStandIn makes up the setting's value if only the server knows it.
 func (s *setting) useStandIn() {
-	switch {
+	switch tag := cmp.Or(s.node.Get("value"), s.node).Tag; {
 	case s.Hosts != "":
 		s.doubt = unknownValue
 		s.row.Value = model.ToJSON([]model.ListedHost{
 			{Name: sampleName, Environment: sampleName, Address: "192.0.2.10"},
 			{Name: sampleName + "2", Environment: sampleName, Address: "192.0.2.11"},
 		})
-	case s.Sealed != "", cmp.Or(s.node.Get("value"), s.node).Tag == "!jsonfile", s.node.Tag == "!vault":
+	case s.Sealed != "", tag == "!jsonfile", tag == "!sops", tag == "!vault":
 		s.doubt = unknownType
 		s.row.Value = []byte(lookup.Mask)
 		s.row.Schema = model.SecretSchema(nil)

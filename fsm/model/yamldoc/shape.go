@@ -35,7 +35,7 @@ type Shape struct {
 }
 
 // SecretTags returns the tags with which a site reads a secret from outside its YAML.
-func SecretTags() []string { return []string{"!file", "!jsonfile", "!env"} }
+func SecretTags() []string { return []string{"!file", "!jsonfile", "!env", "!sops"} }
 
 // Set replaces a field, or adds it at the end.
 func (s *Shape) Set(key string, value *Shape) {

@@ -79,7 +79,7 @@ func applyDirectory(s *session) error {
 		return err
 	}
 
-	c, err := newComparison(s, dir)
+	c, err := newComparison(s, dir, readSecrets)
 	if err != nil {
 		return err
 	}
@@ -127,6 +127,7 @@ func applySite(s *session, c *comparison) error {
 		return err
 	}
 
+	c.refusal = cmp.Or(c.uncomparedSecretsError(s), c.refusal)
 	if c.newOrganization && c.refusal == nil && !s.on("dry-run") {
 		if err := createSiteOrganization(s, c); err != nil {
 			return err

@@ -137,15 +137,15 @@ func readHotfix(s *session, local *site.Tree, checkout *site.Checkout, commit st
 	}
 
 	// A file with a secret is usually not in Git. Both versions are then compared without their secrets, apart from
-	// Vault, whose plaintexts must reach hosts together with the encrypted files.
-	how := site.SiteOptions{Getenv: s.env, Vault: s.vault, IsCommit: true}
+	// the files of Vault and SOPS, which are in Git and may be what the hotfix edits.
+	how := site.SiteOptions{Getenv: s.env, Vault: s.vault, SOPS: s.sops, IsCommit: true}
 	if hotfix.Base, err = site.ReadSite(extracted, how); err != nil {
 		how.Getenv = nil
 		if hotfix.Base, err = site.ReadSite(extracted, how); err != nil {
 			return hotfix, usagef("the site cannot be read at commit %.7s, from which the hotfix starts: %v", commit, err)
 		}
 
-		if hotfix.Edited, err = site.ReadSite(local.Dir, site.SiteOptions{Vault: s.vault}); err != nil {
+		if hotfix.Edited, err = site.ReadSite(local.Dir, site.SiteOptions{Vault: s.vault, SOPS: s.sops}); err != nil {
 			return hotfix, usageError(err)
 		}
 	}

@@ -43,7 +43,7 @@ func deletePostponed(s *session, dir string) error {
 		return err
 	}
 
-	c, err := newComparison(s, dir)
+	c, err := newComparison(s, dir, readSecrets)
 	if err != nil {
 		return err
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/check"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -60,8 +61,8 @@ func (s *session) siteDirectory() (string, error) {
 // readDirectory reads the site in dir, restricted to the paths in --only.
 //
 // The target organization is the one in --org, else the one that the directory names, else the default.
-func (s *session) readDirectory(dir string) (*site.Tree, error) {
-	tree, err := s.readSite(dir)
+func (s *session) readDirectory(dir string, secrets secretMode) (*site.Tree, error) {
+	tree, err := s.readSite(dir, secrets)
 	if err != nil {
 		return nil, err
 	}
@@ -76,6 +77,12 @@ func (s *session) readDirectory(dir string) (*site.Tree, error) {
 		tree.Rename(org)
 	}
 
+	// The permission depends on the organization, which is only known once the site has been read.
+	if secrets == readSecretsIfPermitted && len(tree.UnreadSecrets()) > 0 && !s.lacksSecretsPermission(tree) {
+		return s.readDirectory(dir, readSecrets)
+	}
+
+	s.noteWarnings(check.Warnings(s.ctx, tree))
 	if err := s.checkOnly(tree); err != nil {
 		return nil, err
 	}
@@ -104,9 +111,9 @@ type comparison struct {
 }
 
 // newComparison reads the site in dir, and prepares the request that applies it.
-func newComparison(s *session, dir string) (c *comparison, err error) {
+func newComparison(s *session, dir string, secrets secretMode) (c *comparison, err error) {
 	c = &comparison{contents: site.Contents{}}
-	if c.local, err = s.readDirectory(dir); err != nil {
+	if c.local, err = s.readDirectory(dir, secrets); err != nil {
 		return nil, err
 	}
 
@@ -163,6 +170,11 @@ func (c *comparison) requestPlan(s *session) error {
 	s.noteWarnings(c.plan.Site.Warnings)
 	if reason := c.plan.Site.Refusal; reason != "" {
 		c.refusal = model.Errorf(model.Conflict, "%s", reason)
+	}
+
+	// The apply will read these secrets, so it won't be refused for lacking them.
+	if c.hasUnreadNewSecrets() {
+		c.refusal = nil
 	}
 
 	// A directory that equals the server undoes nothing, whatever its history is. That is the case after a rebase.
@@ -311,8 +323,9 @@ func lossesText(plan *model.Plan) string {
 	return b.String()
 }
 
-// printDifferences prints the losses and differences of a site's plan. The formats for scripts add its repairs.
-func (s *session) printDifferences(plan *model.Plan) error {
+// printDifferences prints the losses and differences of a site's plan. The formats for scripts add its repairs, and
+// the paths of the secrets that it has not compared.
+func (s *session) printDifferences(plan *model.Plan, uncompared ...string) error {
 	if !s.out.IsDocument() && s.out.Format != "name" {
 		_, err := io.WriteString(s.out.W, differencesText(plan))
 		return err
@@ -334,6 +347,11 @@ func (s *session) printDifferences(plan *model.Plan) error {
 			Path:   "environments/" + strings.Replace(repair.Host, "/", "/hosts/", 1),
 			Title:  repair.Host + ": " + repair.Reason,
 		}))
+	}
+
+	for _, path := range uncompared {
+		secret := model.SiteDifference{Action: "uncompared", Kind: "secret", Path: path, Title: "the secret " + path}
+		items = append(items, model.ToJSON(secret))
 	}
 
 	return s.printList(items, output.Columns("PATH", "path"))

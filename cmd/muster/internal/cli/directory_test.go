@@ -88,7 +88,7 @@ func TestFolderWithSecretDefault(t *testing.T) {
 	}
 
 	e.unchanged()
-	e.refuses(" --org copy", exitConflict, "applications/vault parameters/Password, webhooks/hook headers/A")
+	e.refuses(" --org copy", exitConflict, "applications/vault/parameters/Password, webhooks/hook/headers/A")
 }
 
 // MUSTER_ORG must not send the directory of one organization to another.

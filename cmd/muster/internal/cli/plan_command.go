@@ -29,6 +29,10 @@ would be refused.
 With --detailed-exitcode, the exit status is also 2 while one of the site's rollouts is unfinished
 or failing on a host, and while a manual setting overrides the site's value.
 
+With --no-secrets, the plan reads no !sops, !vault, !env, !file or !jsonfile value, and lists the
+secrets that it didn't compare. This is the default if you lack the secrets permission, but
+--detailed-exitcode accepts uncompared secrets only if you pass the flag.
+
 -o markdown prints the plan as a comment for a pull request. The last line contains the plan's ID,
 which you can pass to muster apply --plan.`,
 		example: "  muster plan\n" +
@@ -37,6 +41,7 @@ which you can pass to muster apply --plan.`,
 		aliases: []string{"diff"},
 		flags: func(f *pflag.FlagSet) {
 			siteFlags(f)
+			f.Bool("no-secrets", false, "don't read or compare the site's secrets, so that no key is needed")
 			f.Bool("detailed-exitcode", false, "exit with status 2 if there are differences, and 0 only if there are none")
 		},
 	}
@@ -49,7 +54,7 @@ func planDirectory(s *session) error {
 		return err
 	}
 
-	c, err := newComparison(s, dir)
+	c, err := newComparison(s, dir, s.secretModeOfPlan())
 	if err != nil {
 		return err
 	}
@@ -85,6 +90,10 @@ func planDirectory(s *session) error {
 	case c.refusal != nil:
 		return fmt.Errorf("muster apply would be refused: %w", c.refusal)
 	case !s.on("detailed-exitcode"):
+	case len(c.local.UnreadSecrets()) > 0 && !s.on("no-secrets"):
+		s.note("warning: you don't have permission to compare the secrets, so they count as differences: " +
+			"pass --no-secrets to ignore them")
+		return errDifferences
 	case len(c.plan.Repairs) > 0 && len(c.plan.Site.Differences) == 0:
 		return cmp.Or[error](s.checkSiteApplied(c.local.Organization, c.local.Site), errDifferences)
 	case c.differs():
@@ -99,12 +108,13 @@ func planDirectory(s *session) error {
 // differs reports whether the plan counts as a difference for --detailed-exitcode.
 func (c *comparison) differs() bool {
 	compared := c.plan.Site
-	return c.hasWork() || c.refusal != nil || compared.HasAddedSettings || len(compared.LeftAlone()) > 0
+	return c.hasWork() || c.refusal != nil || compared.HasAddedSettings ||
+		len(compared.LeftAlone())+len(compared.MissingSecrets) > 0
 }
 
 // printSitePlan prints the result of "muster plan" in any format but Markdown.
 func printSitePlan(s *session, c *comparison) error {
-	if err := s.printDifferences(c.plan); err != nil {
+	if err := s.printDifferences(c.plan, c.local.UnreadSecrets()...); err != nil {
 		return err
 	}
 
@@ -113,11 +123,16 @@ func printSitePlan(s *session, c *comparison) error {
 		return nil
 	}
 
-	if !c.differs() {
+	text := c.uncomparedText()
+	switch {
+	case c.differs():
+	case text != "":
+		text += "Nothing else differs.\n"
+	default:
 		s.note("The site and the server have no differences.")
 	}
 
-	text := c.hostsText()
+	text += c.hostsText()
 	if c.hasWork() && c.plan.ID != "" && c.refusal == nil {
 		flags := "--plan " + c.plan.ID
 		for _, host := range c.request.Destroy {
@@ -164,7 +179,9 @@ const formMarkdown = "markdown"
 func printMarkdown(s *session, c *comparison) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "### Muster: objects that differ: %d\n", len(c.plan.Site.Differences))
-	if objects := differencesText(c.plan); objects != "" {
+
+	// The secrets come first, because a long block is truncated.
+	if objects := c.uncomparedText() + differencesText(c.plan); objects != "" {
 		writeBlock(&b, objects)
 	}
 

@@ -42,7 +42,9 @@ type session struct {
 
 	application *appyaml.Application // the application that the command has read from text, or nil
 
-	vault *site.Vault // has decrypted the Vault files of the site that the command has read, or nil
+	// These have decrypted the files of the site that the command has read, or are nil.
+	vault *site.Vault
+	sops  *site.SOPS
 
 	unrefreshed []string  // names of the hosts that have not refreshed their package index for a patch
 	cvePatch    *cvePatch // nil unless the command patches one vulnerability

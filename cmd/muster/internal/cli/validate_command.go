@@ -85,16 +85,19 @@ func validateSite(s *session) error {
 	return nil
 }
 
-// readSite reads a site with its secrets, for comparing it with the server. It renders nothing, because the server does
-// that for the real hosts.
-func (s *session) readSite(dir string) (*site.Tree, error) {
-	s.vault = site.NewVault(s.ctx, dir, output.IsTerminal(s.cmd.InOrStdin()))
-	tree, err := site.ReadSite(dir, site.SiteOptions{
-		Getenv:         s.env,
-		Vault:          s.vault,
-		CacheDir:       s.env("XDG_CACHE_HOME"),
-		CheckTemplates: check.CheckTemplates,
-	})
+// readSite reads a site, for comparing it with the server. It renders nothing, because the server does that for the
+// real hosts.
+func (s *session) readSite(dir string, secrets secretMode) (*site.Tree, error) {
+	how := site.SiteOptions{CacheDir: s.env("XDG_CACHE_HOME"), CheckTemplates: check.CheckTemplates}
+	if secrets == readSecrets {
+		s.vault = site.NewVault(s.ctx, dir, output.IsTerminal(s.cmd.InOrStdin()))
+		s.sops = site.NewSOPS(s.ctx)
+		how.Getenv = s.env
+		how.Vault = s.vault
+		how.SOPS = s.sops
+	}
+
+	tree, err := site.ReadSite(dir, how)
 	if all, ok := errors.AsType[*model.Error](err); ok && len(all.Messages) > 1 {
 		return nil, listMistakes(s, all.Messages)
 	}
@@ -103,7 +106,6 @@ func (s *session) readSite(dir string) (*site.Tree, error) {
 		return nil, usageError(err)
 	}
 
-	s.noteWarnings(check.Warnings(s.ctx, tree))
 	return tree, nil
 }
 
