@@ -20,6 +20,7 @@ type page struct {
 	messages []message
 	guests   []string // names of the guests to boot
 	packages []string // Debian packages that the guests can install
+	conda    []string // programs from scripts/setup-lab --conda that the shell of a page with guests needs
 	domain   string   // the name for which a CA finds the last guest
 
 	needsContainers bool // the guests run Debian 13, and can pull the images of guest.BootShopRegistry
@@ -110,6 +111,8 @@ func parsePage(text string) (page, error) {
 			p.steps = append(p.steps, step{kind: hiddenScript, line: e.line, text: e.comment})
 		case word == "guests":
 			p.guests = append(p.guests, strings.Fields(rest)...)
+		case word == "conda":
+			p.conda = append(p.conda, strings.Fields(rest)...)
 		case word == "containers":
 			p.needsContainers = true
 		case word == "certificate":

@@ -71,6 +71,10 @@ func newRunner(t *testing.T, repository, dir string, m machine) *runner {
 
 // run runs the steps of a page, and checks that they have printed its error messages.
 func (r *runner) run(p page) {
+	for _, name := range p.conda {
+		r.runScript(0, "PATH='"+testenv.Conda(r.t, name)+"':$PATH", nil)
+	}
+
 	for _, s := range p.steps {
 		switch {
 		case s.skipReason != "":

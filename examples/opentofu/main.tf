@@ -1,0 +1,27 @@
+# Enrolls long-lived servers in Muster, and retires their hosts before OpenTofu destroys them.
+# It needs a muster login, and SSH access to the servers as root.
+
+variable "servers" {
+  description = "The address of each server, by its hostname."
+  type        = map(string)
+}
+
+# In your own configuration, refer to your cloud's instances here, so that OpenTofu retires a host before it destroys
+# the instance. Add the instance's ID to triggers_replace.
+resource "terraform_data" "muster_host" {
+  for_each         = var.servers
+  triggers_replace = each.value
+
+  # The token passes through a pipe, so it never reaches OpenTofu's state.
+  provisioner "local-exec" {
+    interpreter = ["bash", "-o", "pipefail", "-c"]
+    command     = "muster token create --env Prod --label tier=web --uses 1 --expires 10m | ssh \"root@$ADDRESS\" sh"
+    environment = { ADDRESS = each.value }
+  }
+
+  provisioner "local-exec" {
+    when        = destroy
+    command     = "muster host retire \"Prod/$NAME\" --yes"
+    environment = { NAME = each.key }
+  }
+}
