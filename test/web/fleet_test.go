@@ -355,7 +355,7 @@ func TestEnrollmentFormCreatesAnEphemeralToken(t *testing.T) {
 	s := lab.Organization(t, "Autoscaled").NewUser("scaler", "{O}/groups/admin")
 	p := s.Open("/")
 	p.Fill("Retire when offline for", "15m")
-	p.See("--ephemeral 15m")
+	p.Wait(`document.body.textContent.includes("--ephemeral 15m")`)
 	p.Screenshots("ephemeral-token")
 	p.Click("Create command")
 	p.See("Waiting for an agent")
