@@ -98,7 +98,8 @@ func describeDiff(s wire.Step, d resource.Diff) wire.Prediction {
 	for _, name := range slices.Sorted(maps.Keys(d.Expected)) {
 		from, _ := json.Marshal(d.Observed[name]) // states are JSON
 		to, _ := json.Marshal(d.Expected[name])
-		changes = append(changes, fmt.Sprintf("%s from %s to %s", name, briefValue(from), briefValue(to)))
+		declared := resourcetype.DeclaredAttribute(s.Type, name)
+		changes = append(changes, fmt.Sprintf("%s from %s to %s", declared, briefValue(from), briefValue(to)))
 	}
 
 	return wire.Prediction{Effect: effectChanged, Detail: strings.Join(changes, ", "), Foreign: isLoss(s.Type, d)}

@@ -332,7 +332,7 @@ func (k caller) readByCheck(ctx context.Context, id string, want json.RawMessage
 }
 
 // errResourceBusy is returned while an order works on the resource.
-var errResourceBusy = errors.New("an order is working on it: try again later")
+var errResourceBusy = errors.New("a change is working on it: try again later")
 
 // errorAnswer converts an error to a response.
 func errorAnswer(err error) wire.Answer {

@@ -51,8 +51,15 @@ func (c *call) record(at scope, object string) model.AuditRecord {
 		subject = subject[:i]
 	}
 
+	// This route has ComodIT's words in its path.
+	verb := auditVerb(c)
+	if c.route.Name == "host.compliance.rebuild" {
+		verb = "reapply"
+		subject = strings.TrimSuffix(subject, "/compliance")
+	}
+
 	// If the change needed an approval or was declared an emergency, c.gates.audited says so.
-	rec.Message = cmp.Or(c.summary, auditVerb(c)+" "+subject) + c.gates.audited
+	rec.Message = cmp.Or(c.summary, verb+" "+subject) + c.gates.audited
 	return rec
 }
 

@@ -265,7 +265,7 @@ func TestPublishedDeletions(t *testing.T) {
 		{"DELETE", inAcme + "/environments/Dev", "", 409,
 			`1 host with a machine: destroy or forget the machines first","Dev/web1"]`},
 		{"DELETE", inAcme, "", 409, `"Dev/web1"]`},
-		{"DELETE", inAcme + "/hostgroups/all", "", 409, `is used by 1 workflow: change them first","roll"]`},
+		{"DELETE", inAcme + "/hostgroups/all", "", 409, `is used by 1 workflow: remove it there first","roll"]`},
 		{"DELETE", inAcme + "/applications/web", "", 409, `is used by 1 workflow`},
 	})
 

@@ -105,8 +105,8 @@ func TestPublishedCompliance(t *testing.T) {
 		s.play([]exchange{
 			{"GET", id + "?secret_only=False&no_secret=False&obfuscate=False", "", 200, `"name":"` + e.Name + `"`},
 			{"DELETE", id, "", 204, ""},
-			{"GET", id, "", 404, "no compliance error"},
-			{"DELETE", id, "", 404, "no compliance error"},
+			{"GET", id, "", 404, "no drift of"},
+			{"DELETE", id, "", 404, "no drift of"},
 		})
 	}
 

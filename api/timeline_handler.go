@@ -362,6 +362,15 @@ func readablePath(message string) string {
 		segments = segments[2:]
 	}
 
+	// No name follows these segments, and they have ComodIT's words.
+	switch {
+	case len(segments) < 3:
+	case segments[2] == "instance":
+		segments[2] = "machine"
+	case segments[2] == "compliance":
+		segments = append(slices.Delete(segments, 2, 3), "drift")
+	}
+
 	var levels []string
 	for pair := range slices.Chunk(segments, 2) {
 		if len(pair) == 2 {
@@ -376,12 +385,24 @@ func readablePath(message string) string {
 	}
 
 	slices.Reverse(levels)
-	message = verb + " " + strings.Join(levels, " of ")
+	message = pastTense(verb) + " " + strings.Join(levels, " of ")
 	if hasSuffix {
 		message += ": " + suffix
 	}
 
 	return message
+}
+
+// pastTense returns what an action in a host's path, such as _restart, has done. It returns other verbs unchanged.
+func pastTense(verb string) string {
+	return cmp.Or(map[string]string{
+		"adopt": "adopted", "cancel": "canceled", "clone": "cloned", "create_image": "created an image of",
+		"disable": "disabled", "enable": "enabled", "forget": "forgot", "install": "installed",
+		"manage": "started managing", "observe": "started observing", "off": "turned off", "patch": "patched",
+		"pause": "paused", "reapply": "reapplied", "reboot": "rebooted", "restart": "restarted", "resume": "resumed",
+		"retire": "retired", "retry": "retried", "run": "ran", "separate": "separated", "start": "started",
+		"stop": "shut down", "update": "updated", "upgrade_agent": "upgraded the agent on",
+	}[verb], verb)
 }
 
 // changedValues returns the old and new values of changed settings, in which secrets are masked, and of the fields of a

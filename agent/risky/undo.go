@@ -321,7 +321,7 @@ func (e entry) name() string {
 // release brings a resource to its snapshot.
 func (u *rollback) release(ctx context.Context, e entry, action string) (resource.Plan, error) {
 	if !e.Recorded {
-		return resource.Plan{}, errors.New("its collection cannot put it back")
+		return resource.Plan{}, errors.New("its resource type can't restore it")
 	}
 
 	p, err := u.change.Release(ctx, u.steps[phase{e.Num, action}])

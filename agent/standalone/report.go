@@ -28,7 +28,7 @@ func (r *run) describe(ctx context.Context, s wire.Step, d resource.Diff) findin
 		d.Observed["linesAdded"], d.Observed["linesRemoved"] = d.Observed["linesRemoved"], d.Observed["linesAdded"]
 	}
 
-	row := &model.DriftRow{Expected: model.ToJSON(d.Expected), Observed: model.ToJSON(d.Observed)}
+	row := &model.DriftRow{Type: s.Type, Expected: model.ToJSON(d.Expected), Observed: model.ToJSON(d.Observed)}
 	f := finding{sentence: strings.Join(plan.Differences(row), ", ")}
 	if missing := d.Observed["present"] == false; r.Diff && s.Type == model.TypeFiles &&
 		(missing || d.Observed["content"] != nil) {

@@ -46,7 +46,7 @@ func (a Awaited) AddTo(doc *model.Host) {
 		doc.Reason = upcomingChangesReason
 		doc.Failed = nil
 	case a.Comparison && !drifted:
-		doc.Reason = strings.TrimPrefix(doc.Reason+"; its description changed, and is being compared with what was applied",
+		doc.Reason = strings.TrimPrefix(doc.Reason+"; its new desired state is being compared with what was applied",
 			"; ")
 	default:
 		return
@@ -121,7 +121,7 @@ func setMachineState(r state.Reader, doc *model.Host, machine *model.MachineRow)
 		doc.Reason = cmp.Or(machineWaitReason(r, machine), agents.HostWaitReason(r, machine.HostID))
 		if machine.State == model.MachineError {
 			doc.State = model.HostError
-			doc.Reason = "its machine could not be made: " + machine.Error
+			doc.Reason = "its machine could not be created: " + machine.Error
 			doc.Sync = model.SyncUnknown
 		}
 	case machine.Agentless:

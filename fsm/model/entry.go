@@ -106,7 +106,7 @@ func (e *Entry) Ref() ResourceRef {
 // Apply implements Resource. Templates are not rendered yet.
 func (e *Entry) Apply() (string, map[string]any) {
 	want := e.attributes()
-	verb := "Apply "
+	verb := "Configure "
 	if want["ensure"] == "absent" {
 		verb = "Remove "
 	}

@@ -56,7 +56,7 @@ func (g *GroupResource) Apply() (string, map[string]any) {
 
 	group := g.Group
 	group.GID = resourcetype.ManagedID(g.GID)
-	return "Create group " + g.Name, ensured(&group)
+	return "Configure group " + g.Name, ensured(&group)
 }
 
 func (u *UserResource) Ref() ResourceRef { return ResourceRef{TypeUsers, u.Name, u.Name} }
@@ -72,7 +72,7 @@ func (u *UserResource) Apply() (string, map[string]any) {
 	user.UID = resourcetype.ManagedID(u.UID)
 	user.LoginGroup = u.PrimaryGroup()
 	user.GID = nil
-	return "Create user " + u.Name, ensured(&user)
+	return "Configure user " + u.Name, ensured(&user)
 }
 
 func (r *Repository) Ref() ResourceRef { return ResourceRef{TypeRepositories, r.Name, r.Name} }
@@ -96,7 +96,7 @@ func (d *Directory) Apply() (string, map[string]any) {
 		return removal("directory " + d.Path)
 	}
 
-	return "Create directory " + d.Path, ensured(&d.Directory)
+	return "Configure directory " + d.Path, ensured(&d.Directory)
 }
 
 func (f *File) Ref() ResourceRef { return ResourceRef{TypeFiles, f.Path, f.Name} }

@@ -78,6 +78,11 @@ func commands() Definition {
 	}
 }
 
+// HasCheck reports whether the attributes of a command include a check. Applying any other command changes nothing.
+func HasCheck(attributes map[string]any) bool {
+	return attributes["check"] != nil && attributes["check"] != ""
+}
+
 // ID returns the name and a digest of the script, because two applications may use the same name for different
 // commands.
 func (c *Command) ID(name string) string {

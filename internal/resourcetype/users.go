@@ -128,3 +128,14 @@ func CheckAccountName(kind, name string) error {
 
 	return nil
 }
+
+// DeclaredAttribute returns the name under which applications declare an attribute that agents report. The names differ
+// only for users, whose reports follow passwd(5) for ComodIT's client.
+func DeclaredAttribute(resourceType, reported string) string {
+	names := map[string]string{"dir": "home", "gecos": "fullName", "group": "loginGroup", "passwordHash": "password"}
+	if name, ok := names[reported]; ok && resourceType == "users" {
+		return name
+	}
+
+	return reported
+}

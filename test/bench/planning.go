@@ -425,7 +425,7 @@ func (f *fleet) check(ctx context.Context) error {
 			}
 		}
 
-		if len(changes) != 1 || !strings.HasPrefix(changes[0], "Update resources of application ssh-hardening") {
+		if len(changes) != 1 || !strings.HasPrefix(changes[0], "Reconfigure application ssh-hardening") {
 			return fmt.Errorf("%s has the changes %q, want one update of ssh-hardening", name, changes)
 		}
 	}

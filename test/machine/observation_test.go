@@ -70,7 +70,7 @@ playbooks: [{name: site, tree: project, playbook: site.yml}]
 
 	plan := r.muster("app", "install", "legacy", host, "--dry-run")
 	r.t.Logf("the plan of a playbook:\n%s", plan)
-	_, task, _ := strings.Cut(plan, "Apply playbook site")
+	_, task, _ := strings.Cut(plan, "Run playbook site")
 	r.contains(task, "not run")
 	r.contains(plan, "no playbook, script or handler is run")
 
@@ -78,7 +78,7 @@ playbooks: [{name: site, tree: project, playbook: site.yml}]
 	r.waitMuster([]string{"drift", "list", host}, legacyDrift)
 	r.muster("host", "reapply", host)
 	plan, _ = r.tryMuster("host", "manage", host, "--dry-run") // the guards fail
-	_, task, _ = strings.Cut(plan, "Apply playbook site")
+	_, task, _ = strings.Cut(plan, "Run playbook site")
 	r.contains(task, "it can't be checked while the host is observed")
 
 	r.muster("app", "uninstall", "legacy", host)

@@ -105,7 +105,7 @@ func restoresAccounts(r *rig) {
 		"users":[{"name":"ann","shell":"/bin/bash","fullName":"Ann","groups":["new"]},{"name":"bob"},{"name":"cy","home":"/srv/cy"}],
 		"files":[{"name":"k","path":"/home/bob/.ssh/authorized_keys","owner":"bob"},{"name":"p","path":"/home/bob/.profile"}]}`)
 	r.sh("usermod -p chosen ann")
-	r.uninstallAsPredicted("accounts", "user ann => restored: gecos, groups, shell",
+	r.uninstallAsPredicted("accounts", "user ann => restored: fullName, groups, shell",
 		"user bob => removed: with /home/bob/", "user cy => removed",
 		"/srv/cy => removed", "group new => removed", "group team => restored: gid 3000")
 	r.expect(accounts, before)

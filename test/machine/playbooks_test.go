@@ -166,7 +166,7 @@ func (r *rig) waitInSync() {
 
 func installsRoles(r *rig) {
 	r.contains(r.muster("apply", "--yes"), "can read these Vault files", "group_vars/web/vault.yml")
-	r.contains(r.muster("app", "install", "legacy", host, "--dry-run"), "Apply playbook site", "files are copied")
+	r.contains(r.muster("app", "install", "legacy", host, "--dry-run"), "Run playbook site", "files are copied")
 	r.expect("ls /var/runs /var/lib/legacy 2>/dev/null | wc -l", "0")
 
 	r.muster("app", "install", "legacy", host)

@@ -38,7 +38,7 @@ func TestRiskyNetworkChangeIsUndone(t *testing.T) {
 	r.setRisky("net", `{"timeout":5}`)
 	wrong := fmt.Sprintf(network, "192.0.2.9")
 	r.contains(r.muster(r.uploadArgs("net", wrong, "--dry-run")...),
-		"risky: undone unless the agent reaches the bus again within 5 s")
+		"risky: undone unless the agent can reconnect within 5 s")
 	const why = "undone: the agent did not reach the bus again within 5 s"
 	out := r.musterFails(r.uploadArgs("net", wrong)...)
 	r.contains(out, why)

@@ -187,6 +187,11 @@ func (s *fakeType) Apply(_ context.Context, id string, want json.RawMessage) (re
 		return resource.Diff{}, fmt.Errorf("save the simulated %s: %w", s.name, err)
 	}
 
+	// As on a real machine, applying a command without a check doesn't run it.
+	if s.name == resourcetype.Commands && !absent && !resourcetype.HasCheck(next) {
+		return resource.Diff{}, nil
+	}
+
 	return diff, nil
 }
 

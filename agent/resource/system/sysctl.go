@@ -127,9 +127,9 @@ func (k sysctl) Plan(ctx context.Context, id string, a *resourcetype.Sysctl) (re
 	case err != nil:
 		return resource.Diff{}, nil, err
 	case file != "" && a.Ensure == resource.Absent:
-		reason = file + " sets it at boot: remove its line there, for example with the collection lines, or declare a value"
+		reason = file + " sets it at boot: remove its line there, for example with a lines resource, or declare a value"
 	case file != "":
-		reason = file + " sets another value at boot: remove its line there, for example with the collection lines"
+		reason = file + " sets another value at boot: remove its line there, for example with a lines resource"
 	case a.Ensure != resource.Absent && trueByDefault(a.Apply) && isWriteOnly(id):
 		reason = id +
 			" is write-only, so it is an action and has no value to compare: write it in a handler, or set apply to false"

@@ -248,7 +248,7 @@ func (k timers) Verify(ctx context.Context, a *resourcetype.Timer) error {
 	}
 
 	if !booted {
-		return errors.New("timers need systemd, which does not run on this machine: use the collection cron")
+		return errors.New("timers need systemd, which does not run on this machine: use a cron resource")
 	}
 
 	err = k.run(ctx, "systemd-analyze", "calendar", "--", a.Calendar)

@@ -173,7 +173,7 @@ func (b busyBox) modify(ctx context.Context, id string, p plan, _ sys.User, d re
 	}
 
 	if slices.ContainsFunc([]string{"uid", "group", "dir", "shell", "gecos"}, differs) {
-		return accounts.NeedsShadow("change the uid, primary group, home, shell or gecos of an existing user")
+		return accounts.NeedsShadow("change the uid, primary group, home, shell or fullName of an existing user")
 	}
 
 	if !differs("groups") {

@@ -554,7 +554,7 @@ func awaitedTurn(r state.Reader, host *model.HostRow) []model.ChangeView {
 	doc := model.ChangeView{
 		UUID:         ro.ID,
 		Key:          ro.ID,
-		Description:  "Wait for a turn in rollout " + ro.ID,
+		Description:  "Wait for rollout " + ro.ID,
 		Organization: lookup.OrganizationName(r, host.OrgID),
 		Host:         host.Name,
 		Created:      model.FormatTime(ro.Created),

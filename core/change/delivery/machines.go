@@ -138,7 +138,7 @@ func DeleteMachine(tx *state.Tx, orgID, hostID string) error {
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(hostID)) {
 		order, _ := state.Edit[model.Order](tx, id)
 		if err := agents.CloseOrder(tx, order,
-			"interrupted: the instance was forgotten while the agent had this; whether it took effect is not known",
+			"interrupted: the machine was forgotten while the agent had this; whether it took effect is not known",
 			true); err != nil {
 			return err
 		}

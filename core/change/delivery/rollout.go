@@ -545,7 +545,7 @@ func handOver(tx *state.Tx, ro *model.RolloutRow, change model.Change) error {
 	}
 
 	rest := state.Cached(tx, ro.Key(), func() *model.RolloutRow { return NewRollout(tx, ro.OrgID) })
-	rest.Title = "Deliver released changes that rollout " + ro.ID + " has left"
+	rest.Title = "Deliver the remaining changes of rollout " + ro.ID
 	rest.Cause = ro.Cause
 	rest.Clearance = ro.Clearance
 	rest.Environments = ro.Environments

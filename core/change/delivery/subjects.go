@@ -44,7 +44,7 @@ func Supersede(tx *state.Tx, rollouts []*model.RolloutRow, hostID string, subjec
 			row.Follows = true
 			err = state.Put(tx, row)
 		default:
-			err = agents.EndRolloutHost(tx, row, model.RolloutSkipped, by+" wrote the same before its turn")
+			err = agents.EndRolloutHost(tx, row, model.RolloutSkipped, by+" changed the same thing first")
 		}
 
 		if err != nil {

@@ -220,7 +220,7 @@ func ParseResource(id string) (model.Origin, error) {
 	parts := strings.SplitN(id, "/", 4)
 	if len(parts) != 4 || parts[0] != "applications" || slices.Contains(parts, "") {
 		return model.Origin{}, model.Errorf(model.Invalid,
-			"resource is %.200q: write it as applications/APPLICATION/COLLECTION/NAME", id)
+			"resource is %.200q: write it as applications/APPLICATION/TYPE/NAME", id)
 	}
 
 	return model.Origin{Application: parts[1], Type: parts[2], Name: parts[3]}, nil

@@ -16,7 +16,7 @@ func CheckNotInWorkflow(r state.Reader, id, kind, name string) error {
 		return nil
 	}
 
-	e := model.Errorf(model.Conflict, "%s %q is used by %s: change them first",
+	e := model.Errorf(model.Conflict, "%s %q is used by %s: remove it there first",
 		kind, name, model.Quantity(len(using), "workflow"))
 	for _, w := range using {
 		e.Messages = append(e.Messages, w.Name)

@@ -118,7 +118,7 @@ func (t *Transition) load(appID, digest string) *recording {
 }
 
 // errFailedEarlier stands for the error of an expansion that had failed when it was recorded.
-var errFailedEarlier = errors.New("the application could not be expanded")
+var errFailedEarlier = errors.New("the application could not be rendered")
 
 // recordedPlanner returns a planner that renders a manifest instead of the view.
 func (t *Transition) recordedPlanner(rec *recording, hasFailed bool) *planner {
@@ -215,14 +215,14 @@ func (s step) draft() Draft {
 
 	switch {
 	case !isEdited && s.isSwitched():
-		e.description = "Switch services of application " + app.Name
+		e.description = "Start or stop services of application " + app.Name
 	case isEdited || len(keys) == 0:
 		e.description = "Apply application " + app.Name
 	case s.ByMachine:
 		what, names := s.describeReport()
-		e.description = "Update resources of application " + app.Name + ": " + what + " changed (" + names + ")"
+		e.description = "Reconfigure application " + app.Name + ": " + what + " changed (" + names + ")"
 	default:
-		e.description = "Update resources of application " + app.Name + ": " + strings.Join(keys, ", ") + " changed"
+		e.description = "Reconfigure application " + app.Name + ": " + strings.Join(keys, ", ") + " changed"
 	}
 
 	return e.draft()

@@ -33,7 +33,7 @@ func Differences(drift *model.DriftRow) []string {
 
 	out := []string{}
 	for _, key := range slices.Sorted(maps.Keys(want)) {
-		phrase := describeDifference(key, want[key], observed[key])
+		phrase := describeDifference(resourcetype.DeclaredAttribute(drift.Type, key), want[key], observed[key])
 		if drift.Type == "sudoers" && key == "content" && want[key] != resourcetype.Mask { // there is no diff to ask for
 			phrase = cmp.Or(listChanges(key, linesOf(want[key]), linesOf(observed[key])), phrase)
 		}
@@ -119,7 +119,7 @@ func describeDifference(key string, want, found any) string {
 		return strings.Join(strings.Fields(fmt.Sprintf("%.1000v", found)), " ")
 	case "content":
 		return ContentDiffers
-	case "passwordHash":
+	case "password":
 		return "the password differs"
 	}
 

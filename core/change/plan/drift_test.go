@@ -27,8 +27,8 @@ func TestDifferencesAreDescribedInWords(t *testing.T) {
 			[]string{"disabled instead of enabled", "stopped instead of running"}},
 		{`{"installed":true}`, `{"installed":false}`, []string{"not installed"}},
 		{`{"version":"1.26"}`, `{"version":"1.24"}`, []string{"version 1.24 instead of 1.26"}},
-		{`{"groups":["a","b"],"passwordHash":"***","uid":1000}`, `{"groups":[],"passwordHash":"***","uid":1001}`,
-			[]string{"groups none instead of a,b", "the password differs", "uid 1001 instead of 1000"}},
+		{`{"groups":["a","b"],"uid":1000}`, `{"groups":[],"uid":1001}`,
+			[]string{"groups none instead of a,b", "uid 1001 instead of 1000"}},
 		{`{"location":"https://u:secret@x.org/a"}`, `{"location":""}`,
 			[]string{"location none instead of https://***@x.org/a"}},
 		{`{"error":""}`, `{"error":"open /srv/a: it is a directory"}`,
@@ -72,5 +72,21 @@ func TestComplianceErrorReadsLikeASentence(t *testing.T) {
 		if got != sentence || (kind == model.SyncUnchecked) != strings.Contains(c[2], "error") {
 			t.Errorf("%s %q, want %q", kind, got, sentence)
 		}
+	}
+}
+
+func TestDriftOfAUserNamesTheDeclaredAttributes(t *testing.T) {
+	t.Parallel()
+	got := plan.Differences(&model.DriftRow{
+		Type:     model.TypeUsers,
+		Expected: json.RawMessage(`{"dir": "/a", "gecos": "Ann", "group": "ann", "passwordHash": "***"}`),
+		Observed: json.RawMessage(`{"dir": "/b", "gecos": "Bob", "group": "bob", "passwordHash": "***"}`),
+	})
+
+	want := []string{
+		"home /b instead of /a", "fullName Bob instead of Ann", "loginGroup bob instead of ann", "the password differs",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

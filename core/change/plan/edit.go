@@ -18,7 +18,7 @@ const typeApplications = "applications"
 // failureTask returns the task that reports why the current application cannot be planned.
 func (p *planner) failureTask(err error) model.Task {
 	t := p.task(model.ResourceRef{Type: typeApplications, Key: p.app.Name, Name: p.app.Name},
-		VerbApply, "Expand application "+p.app.Name)
+		VerbApply, "Render application "+p.app.Name)
 	t.Fail = err.Error()
 	t.Inputs = exhaustedInputs(err)
 	return t

@@ -228,12 +228,17 @@ func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any)
 		t.Guard = want[resourcetype.Guard] == true
 	}
 
-	if t.Once {
-		t.Description += ", which runs once for its role"
-	}
-
-	if t.Guard {
+	switch label := e.Ref().Label(); {
+	case t.Guard:
 		t.Description = "Run guard " + model.DeclaredName(t.Origin.Name)
+	case t.Once:
+		t.Description = "Prepare " + label + ", which runs once for its role"
+	case e.Type == resourcetype.Commands && resourcetype.HasCheck(want):
+		t.Description = "Run " + label + ", if its check fails"
+	case e.Type == resourcetype.Commands:
+		t.Description = "Prepare " + label + ", which runs only when notified"
+	case e.Type == resourcetype.Playbooks:
+		t.Description = "Run " + label
 	}
 
 	if len(e.Templates()) == 0 {

@@ -20,7 +20,7 @@ type failure struct {
 	Change      string
 	AppID       string      // id of the application that its task belongs to
 	runs        resourceKey // the file or command that a handler runs in the task, if any
-	isExpansion bool        // the application could not be expanded
+	isExpansion bool        // the application could not be rendered
 	mustRun     bool        // it is a handler's run of a command, which applying the command doesn't make up for
 	isUncertain bool        // it is an interrupted run of a command, which a new version doesn't resolve
 	handles     string      // the notification that stays due, or ""

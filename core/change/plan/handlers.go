@@ -101,7 +101,7 @@ func (p *planner) action(handler *model.Handler, do model.Action, edit func(*mod
 }
 
 func (p *planner) execute(f *model.File) model.Task {
-	t := p.taskFor(f, verbAct, "Execute file "+f.Path)
+	t := p.taskFor(f, verbAct, "Run file "+f.Path)
 	t.Type = typeExecutables
 	t.Action = "run"
 	t.Args = model.ToJSON(map[string]any{"argv": []string{f.Path}})
@@ -110,7 +110,7 @@ func (p *planner) execute(f *model.File) model.Task {
 
 // runCommand returns the task that runs a command. The agent has its attributes from the task that applied it.
 func (p *planner) runCommand(e *model.Entry) model.Task {
-	t := p.taskFor(e, verbAct, "Execute "+e.Ref().Label())
+	t := p.taskFor(e, verbAct, "Run "+e.Ref().Label())
 	t.Action = "run"
 	return t
 }

@@ -15,7 +15,7 @@ const actionRun = "run"
 func WithRun(tasks []model.Task, i int) []model.Task {
 	stored := tasks[i]
 	tasks = slices.Insert(slices.Clone(tasks), i+1, model.Task{
-		Description: "Execute " + stored.Label(),
+		Description: "Run " + stored.Label(),
 		Status:      model.TaskPending,
 		Type:        stored.Type,
 		Resource:    stored.Resource,

@@ -396,7 +396,7 @@ func (m *removal) applyOther(other declaration, shared bool) {
 	}
 
 	if shared {
-		p.draft.Tasks[num].Description = "Keep " + other.Ref().Label() + " as application " + p.app.Name + " describes it"
+		p.draft.Tasks[num].Description = "Keep " + other.Ref().Label() + " as application " + p.app.Name + " declares it"
 	}
 
 	if RestartsServices(other.Resource) {
@@ -409,6 +409,8 @@ func (m *removal) task(ref model.ResourceRef) model.Task {
 	title := "Remove or restore "
 	if m.reasons[ref] == purged {
 		title = "Purge "
+	} else if ref.Type == resourcetype.Commands {
+		title = "Remove "
 	}
 
 	t := m.p.task(ref, VerbRelease, title+ref.Label())

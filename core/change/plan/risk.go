@@ -132,7 +132,7 @@ func describeRisk(tasks []model.Task) string {
 
 	// Every risky task has a timeout, because inheritRisky fills in a default.
 	if timeout > 0 {
-		return fmt.Sprintf("risky: undone unless the agent reaches the bus again%s within %d s", checks, timeout)
+		return fmt.Sprintf("risky: undone unless the agent can reconnect%s within %d s", checks, timeout)
 	}
 
 	vital := []string{

@@ -128,15 +128,15 @@ func (e edit) settingsDraft() Draft {
 
 	removal.finishEdit()
 	e.addHandlers(handled)
-	what := "Update files"
+	what := "Update files of"
 	if len(handled) > 0 {
-		what = "Run handlers"
+		what = "Run handlers of"
 	} else if slices.ContainsFunc(p.draft.Tasks, func(t model.Task) bool { return t.Place != "" }) {
-		what = "Update resources"
+		what = "Reconfigure"
 	}
 
 	slices.Sort(causes)
-	p.draft.Description = what + " of application " + p.app.Name + ": " +
+	p.draft.Description = what + " application " + p.app.Name + ": " +
 		strings.Join(slices.Compact(causes), ", ") + " changed"
 	p.draft.Warnings = p.warnings()
 

@@ -237,7 +237,7 @@ func overrideReason(r state.Reader, chain Chain, row, chosen *model.SettingRow) 
 		return "a role with a higher priority applies"
 	}
 
-	return "a nearer one applies"
+	return "overridden"
 }
 
 // linkPath follows a link, and returns the path of each setting that it leads through. If the link cannot be resolved,

@@ -234,7 +234,7 @@ func TestExplain(t *testing.T) {
 	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "port", Value: coretest.Value("1")})
 	e := explain("port", all)
 	if string(e.Value) != "7" || len(e.Candidates) != 3 || !e.Candidates[0].Counts ||
-		e.Candidates[1].Why != "a nearer one applies" || e.Candidates[2].Why != "there is a setting" {
+		e.Candidates[1].Why != "overridden" || e.Candidates[2].Why != "there is a setting" {
 		t.Errorf("a link: %+v", e)
 	}
 

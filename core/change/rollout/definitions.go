@@ -146,7 +146,7 @@ func typed(t model.ArgumentType, a model.ActionArgument) model.ActionArgument {
 // Help of arguments that several actions have.
 const (
 	applicationHelp = "name of the application"
-	resourceHelp    = "applications/APPLICATION/COLLECTION/NAME"
+	resourceHelp    = "applications/APPLICATION/TYPE/NAME"
 	servicesHelp    = `like [{"name": "nginx", "enabled": true}]`
 	ownerHelp       = "the application that has the setting, instead of the host"
 )

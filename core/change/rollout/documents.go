@@ -578,7 +578,7 @@ func turnReason(row *model.RolloutHostRow) string {
 		return document.LeavingReason
 	}
 
-	return "its turn has not come"
+	return "waits for the rollout to reach it"
 }
 
 // host builds the API document of one host in a rollout. For a pending or running host it says what the host is waiting
@@ -699,7 +699,7 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 		out.Waiting = append(out.Waiting, model.RolloutWait{
 			Environment: host.Environment,
 			Host:        host.Host,
-			Waiting:     cmp.Or(host.Reason, "its driver is at work"),
+			Waiting:     cmp.Or(host.Reason, "the platform is working on it"),
 			Step:        host.Step,
 		})
 	}

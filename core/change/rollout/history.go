@@ -324,7 +324,7 @@ func (h History) waitReason(s status, gates pacer, row *model.RolloutHostRow) st
 	reason := s.waitReason(h.viewer.State, row)
 	switch halt := s.HaltIn(h.viewer.State.Epoch()); {
 	case halt == "":
-		return cmp.Or(gates.waitReason(row), reason, "its turn has not come")
+		return cmp.Or(gates.waitReason(row), reason, "waits for the rollout to reach it")
 	case reason != "" && s.isAbsent(h.viewer.State, row):
 		return "the rollout is " + string(halt) + ", and " + reason
 	default:

@@ -112,7 +112,7 @@ func TestLaterWriteToAHostWinsOverAWaitingAction(t *testing.T) {
 	s.Expect(old, "succeeded", counts{Succeeded: 2, Skipped: 2})
 	s.ExpectFiles("h01", "listen NEW;")
 	s.ExpectFiles("h02", "listen NEW;")
-	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(old), model.RolloutSkipped), "a later request wrote the same")
+	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(old), model.RolloutSkipped), "a later request changed the same")
 
 	remove := s.Act(waves{Batch: "1"}, `"action": "remove", "application": "web"`)
 	s.Lead()

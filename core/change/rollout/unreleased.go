@@ -105,7 +105,7 @@ func stopWithoutSuccess(tx *state.Tx, ro *model.RolloutRow) error {
 const defaultOrderTTL = 24 * time.Hour
 
 // errNoOrder aborts a turn whose change cannot be sent.
-var errNoOrder = errors.New("its agent takes no orders at the moment: retry it")
+var errNoOrder = errors.New("its agent can't accept changes right now: retry it")
 
 // onceRunningError aborts a turn whose change has a command with once that another host is running.
 type onceRunningError struct{ commands []model.OnceCommand }

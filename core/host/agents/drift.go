@@ -191,7 +191,7 @@ func driftIsFull(tx *state.Tx, hostID string, limit int) (bool, error) {
 	}
 
 	return false, notify.Host(tx, model.NotificationLogOf, "", hostID,
-		fmt.Sprintf("%d resources have drifted; more are not recorded until some of these are compliant or deleted", limit))
+		fmt.Sprintf("%d resources have drifted; more are not recorded until some of these are resolved", limit))
 }
 
 // omitLargeStates replaces the expected and observed states in row with a short explanation if the states of all the
@@ -375,7 +375,7 @@ func driftAt(r state.Reader, orgID, hostID, appName, typ, name string) (*model.D
 		}
 	}
 
-	return nil, model.Errorf(model.NotFound, "there is no compliance error applications/%s/%s/%s", appName, typ, name)
+	return nil, model.Errorf(model.NotFound, "there is no drift of applications/%s/%s/%s", appName, typ, name)
 }
 
 // GetDrift returns one drift record like ListDrift; typ is the resource type, such as services. It returns a NotFound

@@ -105,7 +105,7 @@ func BlockedReason(r state.Reader, hostID string) string {
 		return since + ": waiting for its report"
 	}
 
-	return since + ": it is disconnected; start it, or forget the instance if the machine is lost"
+	return since + ": it is disconnected; start it, or forget the machine if it is lost"
 }
 
 // RecordSyncState reconciles a cluster that was restored from a snapshot with an agent's report of what it did after
@@ -391,7 +391,7 @@ func restoredChange(tx *state.Tx, a *model.Agent, held HeldOrder) (*model.Change
 			OrderNum:    i,
 			Description: fmt.Sprintf("Step %d", i),
 			Status:      model.TaskPending,
-			Fail:        "the content of this step was lost in the restore: rebuild the host",
+			Fail:        "the content of this step was lost in the restore: reapply the host",
 		})
 	}
 

@@ -125,7 +125,7 @@ func orderWaitReason(r state.Reader, c *model.Change, o *model.Order) string {
 	case c.Canceled:
 		return "canceled: the agent ends its current task first"
 	case o.Answered:
-		return "agent at work since " + formatTime(o.Issued) + riskNote
+		return "running on the host since " + formatTime(o.Issued) + riskNote
 	}
 
 	return "sent to the agent at " + formatTime(o.Issued) + ", no response yet" + riskNote

@@ -34,7 +34,7 @@ func TestChangeSaysHowFarItsAgentIs(t *testing.T) {
 	o := w.Order(h, "o1")
 	waits(w, first, "sent to the agent at "+o.Issued.UTC().Format(time.DateTime)+" UTC, no response yet")
 	w.Reply("a1", "o1", agents.StepOutcome{Step: 0, OK: true})
-	waits(w, first, "agent at work since "+o.Issued.UTC().Format(time.DateTime))
+	waits(w, first, "running on the host since "+o.Issued.UTC().Format(time.DateTime))
 	w.Do(func(tx *state.Tx) error {
 		_, err := delivery.CancelChange(tx, w.Org, h, first.OrderNum)
 		return err
@@ -55,7 +55,7 @@ func TestTasksSayWhatTheyWaitFor(t *testing.T) {
 	w.Order(h, "o1")
 	w.Reply("a1", "o1", agents.StepOutcome{Step: 0, OK: true})
 	got, err := delivery.GetChange(w.DB.Local(), w.Org, h, c.OrderNum, resolve.SeeAll)
-	if err != nil || got.Tasks[0].Waiting != "" || !strings.HasPrefix(got.Tasks[1].Waiting, "agent at work") ||
+	if err != nil || got.Tasks[0].Waiting != "" || !strings.HasPrefix(got.Tasks[1].Waiting, "running on the host") ||
 		got.Tasks[2].Waiting != "behind task 1" {
 		t.Errorf("tasks %+v %v", got.Tasks, err)
 	}

@@ -197,7 +197,7 @@ func (p *Proposal) checkPlain(res model.Resource) error {
 	// The expansion is the application with its templates evaluated for this host.
 	app, err := plan.Expansion(revision.ViewOf(p.tx, p.Host.ID), p.ctx)
 	if err != nil {
-		return errors.New("the application cannot be expanded on this host: correct that first")
+		return errors.New("the application cannot be rendered on this host: correct that first")
 	}
 
 	if app.Document.Resource(p.Drift.Type, p.Drift.Name) == nil {

@@ -37,7 +37,7 @@ func Find(r state.Reader, h *model.HostRow, name string) (*model.DriftRow, error
 // several rows.
 func find[T any](r state.Reader, rows []*T, name string, resourceOf func(*T) model.HostResource) (found *T, err error) {
 	if name == "" {
-		return nil, model.Errorf(model.Invalid, "resource is missing: name it as applications/APPLICATION/COLLECTION/NAME")
+		return nil, model.Errorf(model.Invalid, "resource is missing: name it as applications/APPLICATION/TYPE/NAME")
 	}
 
 	firstID := ""

@@ -19,7 +19,6 @@ const pastTense = {
   clone: "cloned",
   reapply: "reapplied",
   pause: "paused",
-  rebuild: "applied the configuration of",
   restart: "restarted",
   resume: "resumed",
   retry: "retried",

@@ -22,7 +22,7 @@ export const handlingFields = {
     pretty: "Risky",
     advanced: true,
     select: true,
-    description: "The agent undoes a risky change unless it reaches the bus again and the check passes.",
+    description: "The agent undoes a risky change unless it can reconnect and the check passes.",
     enum: [undefined, false, true, { timeout: 60 }],
     enumNames: ["Inherited", "No", "Yes", "Yes, with timeout and check"],
     ...riskyDetails,

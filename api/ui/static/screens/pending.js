@@ -92,7 +92,7 @@ function Discovery({ org, env }) {
       verb: `Turn discovery ${state}`,
       text: data.enabled
         ? "This also deletes the rules."
-        : "Any machine that reaches the bus can then put itself on the waiting list.",
+        : "Any machine that reaches the cluster can then put itself on the waiting list.",
       request: { method: "PUT", path, body: { enabled: !data.enabled } },
       command: line(state),
     });

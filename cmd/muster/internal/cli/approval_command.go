@@ -55,7 +55,7 @@ func awaitedBy(req model.StoredRequest) string {
 		return "its time, " + output.ReadableTime(req.At)
 	}
 
-	return "its turn or a maintenance window"
+	return "earlier requests or a maintenance window"
 }
 
 func requestColumns() []output.Column {

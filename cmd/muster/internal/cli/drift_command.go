@@ -121,7 +121,7 @@ func listDrift(s *session) error {
 	return command{route: "host.compliance.list", send: listHostDrift}.call(s)
 }
 
-// onDriftedResource returns an operation for the arguments HOST and applications/APPLICATION/COLLECTION/NAME. The name
+// onDriftedResource returns an operation for the arguments HOST and applications/APPLICATION/TYPE/NAME. The name
 // may have slashes.
 func onDriftedResource(s *session, route string) (client.Op, error) {
 	op := client.Op{Name: route}

@@ -72,8 +72,7 @@ func effectText(task string) string {
 
 	for _, phrase := range [][2]string{
 		{"Update file ", "updated "},
-		{"Execute file ", "ran "},
-		{"Execute command ", "ran command "},
+		{"Run file ", "ran "},
 		{"Install package ", "installed "},
 		{"Restart service ", "restarted "},
 		{"Reload service ", "reloaded "},
@@ -84,7 +83,7 @@ func effectText(task string) string {
 		{"Disable but start service ", "disabled but started "},
 		{"Enable but stop service ", "enabled but stopped "},
 		{"Remove or restore ", "removed or restored "},
-		{"Apply ", "applied "},
+		{"Remove ", "removed "},
 		{"Add ", "added "},
 		{"Keep service ", "kept "},
 		{"Keep ", "kept "},
