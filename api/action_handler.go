@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/drift"
 	"github.com/muster-hq/muster/core/host/fleet"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -377,6 +378,13 @@ func completePlan(c *call, r state.Reader, at scope, plan *model.Plan) {
 	if c.rollout != nil {
 		plan.Waves = c.rollout.Waves
 		plan.ByEnvironment = len(c.rollout.Environments) > 0
+		if len(plan.Environments) == 1 {
+			// An environment that the request itself creates or renames is not found.
+			if env, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, plan.Environments[0]); err == nil {
+				plan.Waves = c.rollout.EffectiveWaves(env.ID)
+				plan.ByEnvironment = false
+			}
+		}
 
 		// The canary is the host that is changed first. The rollout stores its id, so prefer the name that the caller wrote.
 		plan.Waves.Canary = cmp.Or(c.query.Get("canary"), c.selection.Waves.Canary, inheritedCanary(r, at, c.rollout))

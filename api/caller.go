@@ -147,6 +147,7 @@ func (s *Server) authenticate(c *call) (*state.View, error) {
 	}
 
 	c.caller.adminRefusal = c.caller.checkLogin(view, "")
+	c.addWarnings(keyExpiryWarnings(c, view))
 	s.recordUse(c, view)
 	return view, nil
 }

@@ -126,7 +126,7 @@ func deleteKey(c *call, tx *state.Tx, at scope) (any, error) {
 	return nil, nil
 }
 
-// keyExpiryNotice is how long before an API key expires its changes start to warn about that.
+// keyExpiryNotice is how long before an API key expires its requests start to warn about that.
 const keyExpiryNotice = 14 * 24 * time.Hour
 
 // keyExpiryWarnings warns a caller whose long-lived API key expires soon. The log of a CI job is where people will see

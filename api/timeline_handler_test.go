@@ -282,3 +282,18 @@ func TestTimelineNamesTheCommitOfAnApply(t *testing.T) {
 	w.Settle()
 	expectText(t, w.timelineOf(auditedHost+"/timeline"), `applied site s (commit 0123456789ab, author Dana, "Use 81")`)
 }
+
+func TestTimelineListsPackagesThatWereChangedByHand(t *testing.T) {
+	g := newGatedSite(t, 1, `{}`)
+	host, _ := state.Get[model.HostRow](g.db.Local(), g.IDs["h00"])
+	for _, packages := range []string{`{"curl":"1","ed":"1","sed":"1"}`, `{"curl":"2","htop":"3.2","sed":"1"}`} {
+		g.Do(func(tx *state.Tx) error { return inventory.Put(tx, host, model.DocumentPackages, []byte(packages)) })
+	}
+
+	var timeline spec.Timeline
+	g.Must(json.Unmarshal([]byte(g.get(auditedHost+"/timeline?kind=package")), &timeline))
+	const want = "changed curl 1 -> 2, installed htop 3.2, removed ed"
+	if len(timeline.Items) != 1 || timeline.Items[0].Message != want {
+		t.Errorf("got %+v, want only %q", timeline.Items, want)
+	}
+}

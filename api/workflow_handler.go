@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/selector"
 )
 
 // workflowEndpoints returns the endpoints that define and run workflows.
@@ -119,25 +120,40 @@ func updateWorkflow(c *call, tx *state.Tx, at scope, id string) (*model.Workflow
 	return w, checkSelectors(c, tx, at, old, doc)
 }
 
-// checkSelectors returns an Invalid error if a workflow gets a selector that its runs would refuse. A site is exempt,
-// because the same request may create the roles and environments that the selector names.
+// checkSelectors returns an Invalid error if a workflow gets a selector that its runs would refuse. A site's selectors
+// are not evaluated, because the same request may create the roles and environments that they name.
 func checkSelectors(c *call, tx *state.Tx, at scope, old, doc model.Workflow) error {
 	if c.partOfSite {
-		return nil
+		return checkNoBareWords(doc)
 	}
 
 	known := selectorsOf(old)
-	for _, selector := range selectorsOf(doc) {
-		if selector == "" || slices.Contains(known, selector) {
+	for _, text := range selectorsOf(doc) {
+		if text == "" || slices.Contains(known, text) {
 			continue
 		}
 
 		state.Admit(tx, at.org.ID)
-		if _, err := c.rolloutServices().Select(tx.Before(), at.org.ID, c.caller.asActor(), selector); err != nil {
+		if _, err := c.rolloutServices().Select(tx.Before(), at.org.ID, c.caller.asActor(), text); err != nil {
 			return err
 		}
 
-		known = append(known, selector)
+		known = append(known, text)
+	}
+
+	return nil
+}
+
+// checkNoBareWords returns an Invalid error if one of a workflow's selectors has a word without a key or a wildcard.
+func checkNoBareWords(doc model.Workflow) error {
+	for _, text := range selectorsOf(doc) {
+		node, _ := selector.Parse(text) // checkDefinition reports invalid selectors
+		for _, word := range selector.ValuesOf(node, "") {
+			if !word.Pattern {
+				return model.Errorf(model.Invalid, "the selector has the bare word %.80q, which matches parts of names: "+
+					"write a term like role:web or name:web*", word.Text)
+			}
+		}
 	}
 
 	return nil

@@ -264,7 +264,7 @@ func writeOnce(c *call, tx *state.Tx, write writeFunc) (reply, error) {
 	// triggerWarnings names the workflows that the change starts. Its argument false means that this is not a dry
 	// run.
 	c.warnings = slices.Concat(c.secretWarnings, changeWarnings(tx, at), c.machineWarnings, triggerWarnings(c, false),
-		c.gates.notes, itemWarnings(tx), keyExpiryWarnings(c, tx.Before()), quotaWarnings(c, tx))
+		c.gates.notes, itemWarnings(tx), quotaWarnings(c, tx))
 	return response, c.key.store(tx, response, c, at)
 }
 

@@ -323,7 +323,8 @@ const (
 	TimelineProvisioning = "provisioning" // a step or event of its machine
 	TimelineEdit         = "edit"         // an edit of the host, or of something that affects it
 	TimelineChange       = "change"
-	TimelinePatch        = "patch" // a change that installs updates or reboots
+	TimelinePatch        = "patch"   // a change that installs updates or reboots
+	TimelinePackage      = "package" // the host has reported different packages
 	TimelineCommand      = "command"
 	TimelineSession      = "session" // SSH, the console, or a read of the machine's files
 	TimelineDrift        = "drift"
@@ -334,15 +335,16 @@ const (
 // TimelineKinds returns the kinds of entries in the timeline of a host.
 func TimelineKinds() []string {
 	return []string{
-		TimelineProvisioning, TimelineEdit, TimelineChange, TimelinePatch, TimelineCommand, TimelineSession,
-		TimelineDrift, TimelineNotice, TimelineRefusal,
+		TimelineProvisioning, TimelineEdit, TimelineChange, TimelinePatch, TimelinePackage, TimelineCommand,
+		TimelineSession, TimelineDrift, TimelineNotice, TimelineRefusal,
 	}
 }
 
 // TimelineEntry is something that happened to a host.
 type TimelineEntry struct {
-	Time    string `json:"time"`
-	Kind    string `json:"kind" enum:"provisioning,edit,change,patch,command,session,drift,notice,refusal"` // its type
+	Time string `json:"time"`
+	// Kind is the type of the entry.
+	Kind    string `json:"kind" enum:"provisioning,edit,change,patch,package,command,session,drift,notice,refusal"`
 	Message string `json:"message"`
 	Actor   string `json:"actor,omitempty"`
 	Result  string `json:"result,omitempty"`     // how it ended

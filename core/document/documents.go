@@ -99,8 +99,12 @@ func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 	}
 
 	setState(r, &doc, h.ID)
-	for _, role := range lookup.Roles(r, lookup.Membership(r, h.ID).Roles) {
+	membership := lookup.Membership(r, h.ID)
+	for _, role := range lookup.Roles(r, membership.Roles) {
 		doc.Roles = append(doc.Roles, role.Name)
+		if slices.Contains(membership.Kept, role.ID) {
+			doc.KeptRoles = append(doc.KeptRoles, role.Name)
+		}
 	}
 
 	doc.Environment = lookup.EnvironmentName(r, h.EnvID())

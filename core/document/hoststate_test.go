@@ -152,7 +152,7 @@ func TestHostSaysWhatFailed(t *testing.T) {
 	}
 }
 
-func TestReasonCountsDriftByKind(t *testing.T) {
+func TestReasonNamesDriftByKind(t *testing.T) {
 	t.Parallel()
 	s := coretest.NewSite(t, 1)
 	s.SetOnline("h00", true)
@@ -164,17 +164,17 @@ func TestReasonCountsDriftByKind(t *testing.T) {
 	}
 
 	s.Report("h00", "web", "services/nginx", `{"error": "denied"}`, model.Correction{})
-	expect("ERROR CANNOT_BE_CHECKED: a resource cannot be checked")
+	expect("ERROR CANNOT_BE_CHECKED: service nginx cannot be checked")
 	s.Report("h00", "web", "files/site.conf", `{"mode": "0600"}`, model.Correction{})
-	expect("ERROR DRIFTED: a resource has drifted; a resource cannot be checked")
+	expect("ERROR DRIFTED: /etc/site.conf has drifted; service nginx cannot be checked")
 	s.Report("h00", "web", "packages/nginx", `{"installed": false}`, model.Correction{Attempts: 5, GaveUp: true})
 	s.Report("h00", "web", "services/nginx", "", model.Correction{})
-	expect("ERROR DRIFTED: 2 resources have drifted; the agent gave up correcting 1")
+	expect("ERROR DRIFTED: /etc/site.conf, package nginx have drifted; the agent gave up correcting 1")
 	s.Report("h00", "web", "packages/nginx", "", model.Correction{})
 	s.Expect(s.Act(model.Waves{},
 		`"action": "waive", "resource": "applications/web/files/site.conf", "for": "1h", "reason": "r"`),
 		"succeeded", model.RolloutCounts{Succeeded: 1})
-	expect("READY IN_SYNC: a resource is waived")
+	expect("READY IN_SYNC: /etc/site.conf is waived")
 }
 
 func TestHostIsUpdatingWhileItsChangeIsStillBeingPlanned(t *testing.T) {

@@ -30,20 +30,20 @@ func UnwaivedDrift(r state.Reader, hostID string) []*model.DriftRow {
 // whose individual reports are not stored counts last, as SyncDrifted. reasons has a phrase for each kind of report,
 // including drift that a user has waived (accepted), which does not affect sync.
 func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) {
-	count := map[model.Sync]int{}
+	titles := map[model.Sync][]string{}
 	givenUp := 0
 	for _, c := range state.List[model.DriftRow](r, model.DriftOf(hostID)) {
-		count[c.Sync]++
+		titles[c.Sync] = append(titles[c.Sync], plan.ResourceTitle(c.Type, c.Title()))
 		if c.Correction.GaveUp {
 			givenUp++
 		}
 	}
 
 	addReason := func(kind model.Sync, singular, plural string) {
-		if n := count[kind]; n == 1 {
-			reasons = append(reasons, "a resource "+singular)
+		if n := len(titles[kind]); n == 1 {
+			reasons = append(reasons, titles[kind][0]+" "+singular)
 		} else if n > 1 {
-			reasons = append(reasons, fmt.Sprintf("%d resources %s", n, plural))
+			reasons = append(reasons, model.SomeNames(titles[kind])+" "+plural)
 		}
 	}
 
@@ -56,9 +56,9 @@ func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) 
 	addReason(model.SyncWaived, "is waived", "are waived")
 
 	switch {
-	case count[model.SyncDrifted] > 0:
+	case len(titles[model.SyncDrifted]) > 0:
 		sync = model.SyncDrifted
-	case count[model.SyncUnchecked] > 0:
+	case len(titles[model.SyncUnchecked]) > 0:
 		sync = model.SyncUnchecked
 	}
 

@@ -19,6 +19,8 @@ type Failure struct {
 	Resource    string `json:"resource,omitempty"` // such as "file /etc/motd" or "command migrate"
 	// Error has the first and last line of the error. It is absent if it may contain secrets that the caller may not see.
 	Error string `json:"error,omitempty"`
+	// Refused is true if the task could not be planned or a guard has stopped the change, so a retry alone won't help.
+	Refused bool `json:"refused,omitempty"`
 }
 
 // String returns the summary, followed by the error if there is one.
@@ -73,6 +75,9 @@ func (c *Change) Failure(isOpen func(*Task) bool) *HostFailure {
 	}
 
 	full := Failure{Change: c.OrderNum, Application: cause.Origin.Application, Resource: cause.Label()}
+
+	// A command with once also gets a Fail when it has failed on another host.
+	full.Refused = (cause.Guard && !cause.Interrupted && cause.IsCause()) || (cause.Fail != "" && !cause.Once)
 	text := cause.Error
 	if cause == undoneFor {
 		text = c.undoReport().Error

@@ -43,7 +43,8 @@ type HistoryKind string
 const (
 	HistoryEdit    HistoryKind = "edit" // an action on a selection that needed no change on the machine
 	HistoryChange  HistoryKind = "change"
-	HistoryPatch   HistoryKind = "patch" // a change that installs updates or reboots
+	HistoryPatch   HistoryKind = "patch"   // a change that installs updates or reboots
+	HistoryPackage HistoryKind = "package" // the host has reported different packages, whoever changed them
 	HistoryCommand HistoryKind = "command"
 	HistorySession HistoryKind = "session"
 	HistoryDrift   HistoryKind = "drift"

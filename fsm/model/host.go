@@ -31,6 +31,8 @@ type Host struct {
 	Labels       Labels  `json:"labels,omitempty"` // labels that selectors can match
 	// Roles are the roles that assign applications or settings to the host.
 	Roles []string `json:"roles,omitempty" readonly:"true"`
+	// KeptRoles are the roles that no longer match the host's facts. Their applications stay until they are uninstalled.
+	KeptRoles []string `json:"keptRoles,omitempty" readonly:"true"`
 	// Applications are the names of the installed applications. Updates ignore this field.
 	Applications []string  `json:"applications" createonly:"muster app install and uninstall"`
 	Settings     []Setting `json:"settings" createonly:"muster setting"`

@@ -3,8 +3,9 @@ package model
 import (
 	"cmp"
 	"fmt"
-	"github.com/muster-hq/muster/internal/resourcetype/patch"
 	"time"
+
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // RolloutState is the state of a rollout, or of one host in it.
@@ -114,6 +115,15 @@ type RolloutRow struct {
 
 // InWaves reports whether the rollout changes its hosts in waves instead of all together.
 func (r *RolloutRow) InWaves() bool { return r.Waves != Waves{} }
+
+// EffectiveWaves returns the waves of a rollout whose hosts are all in one environment. That environment may set the
+// batch and the limit of failures, while the other options remain the rollout's.
+func (r *RolloutRow) EffectiveWaves(envID string) Waves {
+	waves := r.Waves
+	waves.Batch = r.WavesIn(envID).Batch
+	waves.MaxFailures = r.WavesIn(envID).MaxFailures
+	return waves
+}
 
 // WavesIn returns the waves for the hosts of an environment.
 func (r *RolloutRow) WavesIn(envID string) Waves { return cmp.Or(r.Environments[envID], r.Waves) }

@@ -56,6 +56,7 @@ type HostSummary struct {
 	Locked       bool         `json:"locked,omitempty"`   // its machine cannot be destroyed
 	Observed     bool         `json:"observed,omitempty"` // Muster changes nothing on it
 	Applications []string     `json:"applications"`       // names of its applications
+	Roles        []string     `json:"roles,omitempty"`    // names of its roles
 	Labels       Labels       `json:"labels,omitempty"`   // labels of the host
 	Drift        int          `json:"drift"`              // number of drifted resources
 	Updates      *HostUpdates `json:"updates,omitempty"`  // missing without a machine

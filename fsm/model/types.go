@@ -221,7 +221,7 @@ func hostType() Type {
 		Settings:  true,
 		Computed: []string{
 			"platform", "distribution", "applications", "environment", "state", "sync", "reason", "failedChanges",
-			"pause", "roles", "instance", "revisions", "observed",
+			"pause", "roles", "keptRoles", "instance", "revisions", "observed",
 		},
 	}
 }

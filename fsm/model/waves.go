@@ -145,6 +145,8 @@ func (w Waves) String() string {
 	text := fmt.Sprintf("batches of %s, max failures %d", w.Batch, w.MaxFailures)
 	if w.Batch == BatchAll {
 		text = "all hosts at once"
+	} else if w.Batch == "1" && w.MaxFailures <= 1 {
+		text = "one host at a time"
 	}
 
 	if w.Canary != "" {

@@ -240,7 +240,7 @@ func (j *judge) judgeFailures(h *host) bool {
 		next = j.retryCommand(ro)
 	}
 
-	j.addRepair(h, failed(failure.Summary+" failed on ", next), failure.Error)
+	j.addRepair(h, failedTask(failure, next), failure.Error)
 	return true
 }
 

@@ -191,6 +191,16 @@ func failed(text, next string) cause {
 	return cause{state: model.OutcomeFailed, before: text, next: next}
 }
 
+// failedTask returns the cause for a failed task. It doesn't suggest retrying a refusal, whose error says what to
+// correct.
+func failedTask(failure *model.Failure, retry string) cause {
+	if failure.Refused {
+		retry = ""
+	}
+
+	return failed(failure.Summary+" failed on ", retry)
+}
+
 func blocked(text, next string) cause {
 	return cause{state: model.OutcomeBlocked, before: text, next: next}
 }

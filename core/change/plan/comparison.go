@@ -194,7 +194,7 @@ func (c *comparison) addDraft(d *Draft) {
 		if why == "" || (c.applied[key] == nil && d.awaitsUpload(t)) {
 			c.matches[key] = true
 		} else if !c.declared[key] {
-			u := Unapplied{Origin: t.Origin, Title: title(t.Type, t.Resource), Why: why}
+			u := Unapplied{Origin: t.Origin, Title: ResourceTitle(t.Type, t.Resource), Why: why}
 			u.Unsent = t.Fail == "" && (c.applied[key] == nil || c.applied[key].Fail == "")
 			if t.Secret {
 				u.Secret = d.Secrets
@@ -220,7 +220,7 @@ func (c *comparison) differences() (out []Unapplied) {
 	for _, t := range inOrderOfRun(c.applied) {
 		out = append(out, Unapplied{
 			Origin: t.Origin,
-			Title:  title(t.Type, t.Resource),
+			Title:  ResourceTitle(t.Type, t.Resource),
 			Why:    "it was removed from the desired state",
 			Unsent: true,
 		})

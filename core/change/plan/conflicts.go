@@ -117,7 +117,7 @@ func (l *conflictList) compareTasks(p, other *planner, index resourceIndex) {
 		if res := index.byKey[sharedKey(t.Type, t.Resource)]; res != nil && l.compared < maxShared {
 			l.compared++
 			if other.contradicts(res, t, p.draft.templates[doneKey(t)]) {
-				subject = title(t.Type, t.Resource)
+				subject = ResourceTitle(t.Type, t.Resource)
 			}
 		}
 

@@ -75,13 +75,13 @@ func DescribeDrift(c *model.DriftRow, key string) (model.Sync, string) {
 		words = cannotBeChecked + strings.TrimPrefix(why, resourcetype.Noun(c.Type)+" "+key+": ")
 	}
 
-	return kind, model.PlainText(title(c.Type, key) + ": " + words)
+	return kind, model.PlainText(ResourceTitle(c.Type, key) + ": " + words)
 }
 
 const cannotBeChecked = "cannot be checked: "
 
-// title names a resource in a sentence: "/etc/motd", "service nginx".
-func title(kind, key string) string {
+// ResourceTitle names a resource in a sentence: "/etc/motd", "service nginx".
+func ResourceTitle(kind, key string) string {
 	if (strings.HasPrefix(key, "/") && !model.IsEntryType(kind)) || key == kind {
 		return key
 	}

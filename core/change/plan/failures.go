@@ -143,7 +143,7 @@ func newFailure(c *model.Change, t *model.Task, action string, started bool) fai
 
 	if action != "" && started {
 		why := fmt.Sprintf("its %s in change %d did not succeed", strings.TrimPrefix(action, ifRunning), c.OrderNum)
-		f.Action = &Unapplied{Origin: t.Origin, Title: title(t.Type, t.Resource), Why: why, Secret: c.Secrets}
+		f.Action = &Unapplied{Origin: t.Origin, Title: ResourceTitle(t.Type, t.Resource), Why: why, Secret: c.Secrets}
 	}
 
 	return f

@@ -74,7 +74,7 @@ func checkEmptyLists(
 		if task.AppID == app.ID && !stays[keyOfTask(task)] && !bytes.Contains(task.Want, []byte(`"ensure":"absent"`)) {
 			return model.Errorf(model.Invalid, "application %s on %s: the list of hosts %q is empty, which must not remove %s: "+
 				"wait for a host, or set the value [] to accept that",
-				app.Name, host.Name, key, title(task.Type, task.Resource))
+				app.Name, host.Name, key, ResourceTitle(task.Type, task.Resource))
 		}
 	}
 

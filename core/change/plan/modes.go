@@ -46,7 +46,7 @@ func Manage(view revision.View) Draft {
 	draft := Join(drafts...)
 	draft.Description = drafts[0].Description
 	if left := UnreleasedTasks(view, applied, draft.Tasks); len(left) > 0 {
-		what := title(left[0].Type, left[0].Resource)
+		what := ResourceTitle(left[0].Type, left[0].Resource)
 		if len(left) > 1 {
 			what += fmt.Sprintf(" and %d more", len(left)-1)
 		}

@@ -228,6 +228,12 @@ func (v Viewer) describe(all, visible status) model.Rollout {
 		return visible.WavesIn(row.EnvID) != visible.Waves
 	})
 
+	isElsewhere := func(row *model.RolloutHostRow) bool { return row.EnvID != visible.rows[0].EnvID }
+	if doc.ByEnvironment && !slices.ContainsFunc(visible.rows, isElsewhere) {
+		doc.Waves = visible.EffectiveWaves(visible.rows[0].EnvID)
+		doc.ByEnvironment = false
+	}
+
 	// Cause says where the request was made.
 	if v.mayRead(visible.Cause.EnvID, visible.Cause.HostID) {
 		doc.Request = visible.Cause.Request

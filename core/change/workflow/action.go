@@ -27,6 +27,25 @@ func errUnknownAction(code model.Code, do string) error {
 		do, strings.Join(knownActions(), ", "))
 }
 
+// checkAction returns an Invalid error if an action on a host could never run, or has fields without an effect.
+// ComodIT's routes store such actions, so an unchanged action is accepted.
+func checkAction(old, action model.WorkflowAction) error {
+	switch {
+	case action == old || action.Do == "":
+		return nil
+	case !IsKnownAction(action.Do):
+		return errUnknownAction(model.Invalid, action.Do)
+	case action.Host == "":
+		return model.Errorf(model.Invalid, "action: host is missing: specify it as ENVIRONMENT/HOST")
+	case action.Do == "handler" && action.Handler == "":
+		return model.Errorf(model.Invalid, "action: specify the app and the handler to run")
+	case action.Do != "handler" && action.Handler != "":
+		return model.Errorf(model.Invalid, "action: app and handler have no effect on %s: remove them", action.Do)
+	}
+
+	return nil
+}
+
 // HostOf returns the host of a workflow's action, or a NotFound error.
 func HostOf(r state.Reader, w *model.WorkflowRow) (*model.HostRow, error) {
 	envName, hostName, _ := strings.Cut(w.Action.Host, "/")

@@ -41,9 +41,8 @@ func Replace(tx *state.Tx, old *model.WorkflowRow, doc model.Workflow, by Caller
 		return nil, err
 	}
 
-	// ComodIT's routes store any action, so only a changed one has to be known.
-	if do := w.Action.Do; do != "" && do != old.Action.Do && !IsKnownAction(do) {
-		return nil, errUnknownAction(model.Invalid, do)
+	if err := checkAction(old.Action, w.Action); err != nil {
+		return nil, err
 	}
 
 	if w.Name != old.Name {

@@ -256,7 +256,8 @@ func (p *Proposal) checkObserved() error {
 			return fmt.Errorf("the value of %.40q is not UTF-8 text: reapply or waive", name)
 		// Masking changes the text only if it contains one of the host's secrets.
 		case secretPattern.MatchString(text) || plan.MaskTexts(p.tx, p.Host.ID, text)[0] != text:
-			return fmt.Errorf("the value of %.40q is or contains a secret: set it by hand, or reapply", name)
+			return fmt.Errorf("the value of %.40q is or contains a secret: set it by hand, or reapply",
+				resourcetype.DeclaredAttribute(p.Drift.Type, name))
 		}
 	}
 

@@ -106,7 +106,8 @@ func (p *Proposal) copyValues(fields map[string]any) error {
 }
 
 func (p *Proposal) describeValue(name string) {
-	p.describe("set %s of %s in application %s to %s", name, p.noun(), p.app.Name, p.observed[name])
+	p.describe("set %s of %s in application %s to %s",
+		resourcetype.DeclaredAttribute(p.Drift.Type, name), p.noun(), p.app.Name, p.observed[name])
 }
 
 func errCannotDeclare(name string) error {

@@ -40,7 +40,7 @@ type class struct {
 // names are the names of the objects in a profile.
 type names struct {
 	environment, platform, distribution string
-	applications, hostgroups            []string // sorted
+	applications, hostgroups, roles     []string // sorted
 	hostsPath                           string
 	owners                              []model.Owner // the objects that hosts inherit settings from, nearest first
 }
@@ -85,6 +85,7 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	h.addAwaited()
 	h.Summary.Environment = sharedNames.environment
 	h.Summary.Applications = sharedNames.applications
+	h.Summary.Roles = sharedNames.roles
 	h.Summary.Platform = sharedNames.platform
 	h.Summary.Distribution = sharedNames.distribution
 
@@ -157,6 +158,7 @@ func readNames(r state.Reader, orgID string, p profile) *names {
 	}
 
 	for _, role := range lookup.Roles(r, strings.Fields(p.roles)) {
+		n.roles = append(n.roles, role.Name)
 		n.owners = append(n.owners, lookup.OwnerOf(role))
 	}
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
+	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -181,15 +182,10 @@ func DatesOfPackages(r state.Reader, hostID string) (first time.Time, changed ma
 	return h.First, changed
 }
 
-// putPackageDates compares value, a host's new package list, with the stored one. It stores when each package was
+// putPackageDates compares after, a host's new package list, with the stored one. It stores when each package was
 // installed and last changed, and returns the digest of these dates. Packages that have not changed since the host's
 // first report get no entry. Call it before writing d, because it reads the previous list from tx.
-func putPackageDates(tx *state.Tx, d *model.DocumentRow, value []byte) (string, error) {
-	var after Packages
-	if err := after.UnmarshalJSON(value); err != nil {
-		return "", err
-	}
-
+func putPackageDates(tx *state.Tx, d *model.DocumentRow, after Packages) (string, error) {
 	before := PackagesOf(tx, d.HostID)
 	firstReport, known := DatesOfPackages(tx, d.HostID)
 	next := map[string]PackageDates{}
@@ -213,4 +209,48 @@ func putPackageDates(tx *state.Tx, d *model.DocumentRow, value []byte) (string, 
 	}
 
 	return state.PutContent(tx, d.OrgID, content)
+}
+
+// recordPackageChanges updates the dates in history for value, a host's new package list, and adds the differences to
+// the host's timeline. Call it before writing d.
+func recordPackageChanges(
+	tx *state.Tx, d *model.DocumentRow, history *model.DocumentHistory, value []byte,
+) (err error) {
+	var after Packages
+	if err := after.UnmarshalJSON(value); err != nil {
+		return err
+	}
+
+	if history.Dates, err = putPackageDates(tx, d, after); err != nil {
+		return err
+	}
+
+	changes := describePackageChanges(PackagesOf(tx, d.HostID), after)
+	if len(changes) == 0 {
+		return nil
+	}
+
+	const maxNamed = 8 // about as many as fit in a record's message
+	return notify.AddHistory(tx,
+		model.HistoryRecord{HostID: d.HostID, Kind: model.HistoryPackage, Message: model.FirstNames(changes, maxNamed)})
+}
+
+// describePackageChanges returns a phrase for each package that differs, such as "installed htop 3.2".
+func describePackageChanges(before, after Packages) (changes []string) {
+	for _, entry := range after {
+		name := entry.Value().name
+		if i, ok := before.search(name); !ok {
+			changes = append(changes, "installed "+name+" "+entry.Value().versions)
+		} else if before[i] != entry {
+			changes = append(changes, "changed "+name+" "+before[i].Value().versions+" -> "+entry.Value().versions)
+		}
+	}
+
+	for _, entry := range before {
+		if _, ok := after.search(entry.Value().name); !ok {
+			changes = append(changes, "removed "+entry.Value().name)
+		}
+	}
+
+	return changes
 }

@@ -200,8 +200,8 @@ func addVersion(tx *state.Tx, d *model.DocumentRow, format string, value []byte,
 
 	trim(tx, history, versionsPerCommit, func() bool { return keep.exceeded(history, tx.Now()) })
 	if d.Command == model.DocumentPackages {
-		if history.Dates, err = putPackageDates(tx, d, value); err != nil {
-			return fmt.Errorf("date the packages of host %s: %w", d.HostID, err)
+		if err := recordPackageChanges(tx, d, history, value); err != nil {
+			return fmt.Errorf("record the changed packages of host %s: %w", d.HostID, err)
 		}
 	}
 

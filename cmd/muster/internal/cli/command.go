@@ -132,6 +132,13 @@ func (c command) addFlags(cmd, only *cobra.Command) (added bool) {
 	}
 
 	cmd.Flags().AddFlagSet(c.allFlags())
+
+	// Scripts pass --yes to every command that changes something, in case it asks.
+	if f := cmd.Flags(); f.Lookup("dry-run") != nil && f.Lookup("yes") == nil {
+		f.BoolP("yes", "y", false, "do not ask for confirmation")
+		f.Lookup("yes").Hidden = true
+	}
+
 	watchFlags(cmd.Flags())
 	return true
 }

@@ -20,6 +20,10 @@ func TestStoredWriteIsNoSuccessUntilItIsApproved(t *testing.T) {
 			t.Fatalf("muster %s: exit %d, want %d with %q:\n%s%s", line, got, code, want, out, errs)
 		}
 
+		if strings.Contains(out, "Nothing was done") != strings.Contains(line, "--dry-run") {
+			t.Errorf("muster %s: only a dry run may say that nothing was done:\n%s", line, out)
+		}
+
 		return regexp.MustCompile(`\b[0-9a-f]{12}\b`).FindString(out + errs)
 	}
 

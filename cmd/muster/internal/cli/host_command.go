@@ -247,19 +247,29 @@ func showHost(s *session, op client.Op) error {
 		return err
 	}
 
-	// Tables and CSV have a STATUS column. The host's document lacks that value, so withStatus fetches it from the list of
-	// hosts. JSON and YAML print the document unchanged.
+	var host model.Host
+	if err := json.Unmarshal(doc, &host); err != nil {
+		return fmt.Errorf("reading the host: %w", err)
+	}
+
+	// JSON and YAML print the document unchanged. Tables and CSV also have values that the document lacks.
 	if !s.out.IsDocument() && s.out.Format != "name" {
 		var err error
-		if doc, err = s.withStatus(op.Params["org"], output.Field(output.Parse(doc), "uuid"), doc); err != nil {
+		if doc, err = s.withStatus(op.Params["org"], host.UUID, doc); err != nil {
+			return err
+		}
+
+		if doc, err = withRevision(s, &host, doc); err != nil {
 			return err
 		}
 	}
 
-	cols := slices.Insert(slices.Clone(hostNoun().columns), 1, output.Columns("STATUS", "status")...)
+	cols := output.Columns("NAME", "name", "ENVIRONMENT", "environment", "STATUS", "status")
 
 	// Show these columns only if the host has a value for them.
-	optionalColumns := output.Columns("OBSERVED", "observed", "ROLES", "roles", "DRIFT MODE", "drift", "LABELS", "labels")
+	optionalColumns := output.Columns("REASON", "reason", "DESCRIPTION", "description", "ADDRESS", "address",
+		"SYSTEM", "os", "AGENT", "agent", "REVISION", "revision", "OBSERVED", "observed", "ROLES", "roles",
+		"APPLICATIONS", "applications", "DRIFT MODE", "drift", "LABELS", "labels")
 	for _, optional := range optionalColumns {
 		if output.Field(output.Parse(doc), optional.Field) != "" {
 			cols = append(cols, optional)
@@ -268,11 +278,6 @@ func showHost(s *session, op client.Op) error {
 
 	if err := s.out.PrintOne(doc, cols); err != nil || !s.out.IsTabular() {
 		return err
-	}
-
-	var host model.Host
-	if err := json.Unmarshal(doc, &host); err != nil {
-		return fmt.Errorf("reading the host: %w", err)
 	}
 
 	for _, line := range hostRevisionLines(&host) {
@@ -319,7 +324,7 @@ func noteHostProblems(s *session, host *model.Host, hostParams map[string]string
 	return nil
 }
 
-// withStatus adds the status from the list of hosts to a document about a host.
+// withStatus adds the status, address, system and agent from the list of hosts to a document about a host.
 func (s *session) withStatus(org, hostID string, doc json.RawMessage) (json.RawMessage, error) {
 	list, err := s.cl.SelectHosts(s.ctx, org, client.WithQ(model.Term("id", hostID)))
 	if err != nil {
@@ -330,8 +335,31 @@ func (s *session) withStatus(org, hostID string, doc json.RawMessage) (json.RawM
 		return doc, nil
 	}
 
-	return slices.Concat([]byte(`{"status":`), model.ToJSON(list.Items[0].Status),
-		[]byte(","), bytes.TrimSpace(doc)[1:]), nil
+	summary := list.Items[0]
+	agent := summary.Agent
+	if summary.AgentVersion != "" {
+		agent += ", version " + summary.AgentVersion
+	}
+
+	fields := map[string]any{"status": summary.Status, "address": summary.Address, "os": summary.OS, "agent": agent}
+	return withFields(doc, fields), nil
+}
+
+// withRevision adds the newest revision that concerns a host. hostRevisionLines says if the host doesn't have it yet.
+func withRevision(s *session, host *model.Host, doc json.RawMessage) (json.RawMessage, error) {
+	newest, err := s.cl.ListRevisions(s.ctx, host.Organization,
+		client.WithHost(host.Environment+"/"+host.Name), client.WithLimit(1))
+	if err != nil || len(newest) == 0 {
+		return doc, err
+	}
+
+	text := fmt.Sprintf("%d (%s): %s", newest[0].Number, newest[0].State, newest[0].Title)
+	return withFields(doc, map[string]any{"revision": text}), nil
+}
+
+// withFields adds fields at the start of a JSON object. Neither may be empty.
+func withFields(doc json.RawMessage, fields map[string]any) json.RawMessage {
+	return slices.Concat(bytes.TrimSuffix(model.ToJSON(fields), []byte("}")), []byte(","), bytes.TrimSpace(doc)[1:])
 }
 
 // reapplyHost applies the whole desired state of a host, or one of its files.

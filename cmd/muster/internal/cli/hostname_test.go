@@ -89,3 +89,16 @@ func TestSeveralHostsAreLabeledByName(t *testing.T) {
 		t.Errorf("the labeled hosts are %q", got)
 	}
 }
+
+func TestTimelineFindsADeletedHostByItsBareName(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	sh.ok("env create Other")
+	sh.ok("host create old --env Other")
+	sh.ok("host delete old")
+	expectPrinted(sh, "host timeline old", "deleted host old")
+
+	sh.ok("host create old --env Dev")
+	sh.ok("host delete old")
+	sh.expect("host timeline old", exitFailed, "pass --env Dev or Other")
+}

@@ -378,3 +378,37 @@ func TestDryRunFailsIfAStepWouldFail(t *testing.T) {
 	e.ok("role create needy -l x=y --app needy --detach")
 	e.expect("host label h00 x=y --dry-run", exitTasksFailed, "would fail on Dev/h00")
 }
+
+func TestRefusalDoesNotSuggestApplyingAgain(t *testing.T) {
+	t.Parallel()
+	e, site := assignedShop(t, 1)
+	site.Failing = []string{"h00"}
+	e.edit("applications/web.yaml", "services:", "commands: [{name: free, guard: true, run: 'false'}]\nservices:")
+	printed := e.expectWhile(site.Settle, "apply "+e.folder, exitTasksFailed, "command free")
+	if strings.Contains(printed, "next:") {
+		t.Errorf("the refusal suggests a command:\n%s", printed)
+	}
+}
+
+func TestPlanAndTimelineUsePlainWords(t *testing.T) {
+	t.Parallel()
+	e, _ := assignedShop(t, 1)
+	e.edit("applications/web.yaml", "services:",
+		"users: [{name: ann}]\ncommands: [{name: seed, check: 'true', run: 'true'}]\nservices:")
+	expectPrinted(e.shell, "plan "+e.folder, "Configure user ann", "Run command seed, if its check fails")
+	e.ok("host reapply h00 --detach")
+	expectPrinted(e.shell, "host timeline h00", "reapplied host h00")
+}
+
+func TestEffectIsTheTaskInThePastTense(t *testing.T) {
+	for task, want := range map[string]string{
+		"Configure user ann":                   "configured user ann",
+		"Remove user ann":                      "removed user ann",
+		"Run command seed, if its check fails": "ran command seed",
+		"Run file /opt/setup":                  "ran /opt/setup",
+	} {
+		if got := effectText(task); got != want {
+			t.Errorf("%s: got %q, want %q", task, got, want)
+		}
+	}
+}

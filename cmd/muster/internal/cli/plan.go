@@ -65,6 +65,7 @@ func (s *session) printDryRun(dryRun *client.PlanError) error {
 			fmt.Fprintf(&b, "%s/%s\n", output.OneLine(h.Environment), output.OneLine(h.Host))
 		}
 	default:
+		b.WriteString("Nothing was done.\n")
 		writePlan(&b, &dryRun.Plan)
 		writePlanID(&b, &dryRun.Plan)
 	}
@@ -73,13 +74,9 @@ func (s *session) printDryRun(dryRun *client.PlanError) error {
 	return err
 }
 
-// nothingDone is the first line of a plan.
-const nothingDone = "Nothing was done.\n"
-
 // writePlan formats the plan of a dry run as text: how many objects of each type would change, and what would happen on
 // hosts. If the server could not try the request, it writes only the reason.
 func writePlan(b *strings.Builder, p *model.Plan) {
-	b.WriteString(nothingDone)
 	if p.Untried != "" {
 		fmt.Fprintf(b, "%s.\n", output.OneLine(p.Untried))
 		return

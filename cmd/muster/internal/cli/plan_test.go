@@ -70,7 +70,7 @@ func TestWritePlan(t *testing.T) {
 	p.Groups = []model.PlanGroup{{Hosts: []string{"Dev/web1"}, Changes: p.Hosts[0].Changes}}
 	var b strings.Builder
 	writePlan(&b, &p)
-	want := "Nothing was done.\n1 setting would be updated.\n3 hosts would receive changes.\n\nDev/web1: " +
+	want := "1 setting would be updated.\n3 hosts would receive changes.\n\nDev/web1: " +
 		"for its machine, before there is one\n  1. Render file ks\n     --- /dev/null\n\nDev/web1: Run [2J\n" +
 		"  1. Update file a\n" +
 		"     --- a/x\n     +++ b/x\n  2. Restart\n     would fail: no\n     binary\n\nand 2 more hosts\n\n" +

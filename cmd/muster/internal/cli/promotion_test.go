@@ -301,3 +301,16 @@ func TestPastTimesAreParsedInTheLocalZone(t *testing.T) {
 		}
 	}
 }
+
+func TestPromotionShowsTheWavesOfItsEnvironment(t *testing.T) {
+	t.Parallel()
+	e, hosts, _ := stagedShop(t)
+	e.edit("muster.yaml", "promoteFrom: Dev\n", "promoteFrom: Dev\n    waves: {batch: 1}\n")
+	e.edit("applications/web.yaml", "v1", "v2")
+	e.commit("Release v2")
+	e.expectWhile(hosts.Settle, "apply "+e.folder, exitDone, "waiting for promotion")
+
+	expectPrinted(e.shell, "promote Alpha --canary h00 --dry-run", "first h00, then one host at a time\n")
+	e.ok("promote Alpha --canary h00 --yes --detach")
+	expectPrinted(e.shell, "rollout show", "first Alpha/h00, then one host at a time\n")
+}

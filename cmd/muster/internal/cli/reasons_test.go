@@ -8,6 +8,8 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // answering returns a shell whose server answers each path that ends in a key with its value.
@@ -52,7 +54,8 @@ func TestFailedHostShowsErrorAndNextCommand(t *testing.T) {
 		"/hosts/web 1": `{"name": "web 1", "environment": "e", "organization": "o", "state": "ERROR", "reason": "change 7 failed (Install nginx)", "failedChanges": [7]}`,
 		"/changes/7":   `{"orderNum": 7, "tasks": [{"orderNum": 0, "status": "OK"}, {"orderNum": 1, "description": "Install package nginx", "status": "ERROR", "error": "no such package"}]}`,
 		"/o/hosts":     `{"items": [{"status": "failed"}]}`,
-		"/hosts/drift": `{"name": "drift", "environment": "e", "organization": "o", "state": "ERROR", "reason": "a resource has drifted"}`,
+		"/o/revisions": `{"items": []}`,
+		"/hosts/drift": `{"name": "drift", "environment": "e", "organization": "o", "state": "ERROR", "reason": "/etc/motd has drifted"}`,
 	})
 
 	for host, want := range map[string][]string{
@@ -61,7 +64,7 @@ func TestFailedHostShowsErrorAndNextCommand(t *testing.T) {
 			"change 7, task 1, Install package nginx: no such package",
 			"muster rollout retry --host 'web 1' --env e --org o",
 		},
-		"drift": {"a resource has drifted", "muster drift list drift --env e --org o"},
+		"drift": {"/etc/motd has drifted", "muster drift list drift --env e --org o"},
 	} {
 		out, errs, code := sh.runArgs("host", "show", "--env", "e", host)
 		for _, text := range want {
@@ -74,8 +77,9 @@ func TestFailedHostShowsErrorAndNextCommand(t *testing.T) {
 
 func TestSkippedTasksAreCountedApartFromTheFailure(t *testing.T) {
 	sh := answering(t, map[string]string{
-		"/o/hosts": `{"items": [{"status": "failed"}]}`,
-		"/hosts/h": `{"name": "h", "environment": "e", "organization": "o", "state": "ERROR", "failedChanges": [7]}`,
+		"/o/hosts":     `{"items": [{"status": "failed"}]}`,
+		"/o/revisions": `{"items": []}`,
+		"/hosts/h":     `{"name": "h", "environment": "e", "organization": "o", "state": "ERROR", "failedChanges": [7]}`,
 		"/changes/7": `{"orderNum": 7, "tasks": [{"status": "ERROR", "error": "no such package"}` +
 			strings.Repeat(`, {"status": "ERROR", "error": "skipped: an earlier task failed"}`, 9) + `]}`,
 	})
@@ -110,4 +114,21 @@ func TestInterruptedWaitSaysWhatItWaitedFor(t *testing.T) {
 	if err := root.ExecuteContext(ctx); err == nil || !strings.Contains(errs.String(), offline) {
 		t.Errorf("%v: %s", err, &errs)
 	}
+}
+
+func TestHostShowSummarizesTheHostAndNamesItsDrift(t *testing.T) {
+	t.Parallel()
+	e, site := assignedShop(t, 1)
+	site.SetOnline("h00", true)
+	e.expectWhile(site.Settle, "setting set greeting hi", exitDone, "")
+	site.Report("h00", "web", "services/nginx", `{"running": false}`, model.Correction{})
+	expectPrinted(e.shell, "host show h00", "ENVIRONMENT   Dev\n", "AGENT         online", "service nginx has drifted",
+		"REVISION      "+e.newestRevision()+" (released): Change setting greeting")
+
+	sh := answering(t, map[string]string{
+		"/hosts/h":     `{"name": "h", "environment": "e", "organization": "o"}`,
+		"/o/hosts":     `{"items": [{"address": "10.0.0.7", "os": "debian 13", "agent": "offline", "agentVersion": "1.2"}]}`,
+		"/o/revisions": `{"items": []}`,
+	})
+	expectPrinted(sh, "host show e/h", "10.0.0.7", "debian 13", "offline, version 1.2")
 }

@@ -335,8 +335,8 @@ lines: [{path: /etc/issue, line: hello}]
 			t.Errorf("an internal name is printed:\n%s", output)
 		}
 
-		for _, want := range []string{"command reload (", "cron entry backup", "key Port in /etc/app.ini", "line in /etc/issue"} {
-			if !strings.Contains(output, want) {
+		for _, want := range []string{"command reload[ ,]", "cron entry backup", "key Port in /etc/app.ini", "line in /etc/issue"} {
+			if !regexp.MustCompile(want).MatchString(output) {
 				t.Errorf("%q is missing in\n%s", want, output)
 			}
 		}

@@ -80,7 +80,7 @@ func (s *session) reviewRequest(op client.Op, try func() (*model.Plan, error)) (
 		writePlan(&b, plan)
 	}
 
-	return s.confirmPlan(strings.TrimPrefix(b.String(), nothingDone), cmp.Or(s.review.question, question), plan.ID)
+	return s.confirmPlan(b.String(), cmp.Or(s.review.question, question), plan.ID)
 }
 
 // uninstallText says which applications a plan uninstalls from which hosts, or returns "" if it is known to uninstall

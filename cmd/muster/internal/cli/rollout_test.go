@@ -208,3 +208,10 @@ func TestRolloutsCanBeListedByEnvironment(t *testing.T) {
 	e.expectNames("rollout list --env Empty")
 	e.expect("rollout list --env None", exitFailed, `environment "None" not found`)
 }
+
+func TestCancelIgnoresYes(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 2)
+	e.ok("setting set greeting hi --canary h00 --detach")
+	expectPrinted(e.shell, "rollout cancel --yes --detach", "canceled")
+}

@@ -2,8 +2,10 @@ package cli
 
 import (
 	"cmp"
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 
@@ -104,9 +106,29 @@ func (s *session) environment(host string) (string, error) {
 		if env, envErr := s.onlyEnvironment(); envErr == nil {
 			return env, nil
 		}
+
+		switch envs := s.environmentsOfDeleted(host); {
+		case len(envs) == 1:
+			return envs[0], nil
+		case len(envs) > 1:
+			return "", fmt.Errorf("%w: for the history of a deleted host, pass --env %s", err, strings.Join(envs, " or "))
+		}
 	}
 
 	return found.Environment, err
+}
+
+// environmentsOfDeleted returns the environments from which a host with this name was deleted. It returns none if the
+// deleted hosts can't be listed, because the caller already has a better error to report.
+func (s *session) environmentsOfDeleted(name string) (envs []string) {
+	deleted, _ := s.cl.Direct().ListDeletedHosts(s.ctx, s.org)
+	for _, host := range deleted {
+		if host.Host == name {
+			envs = append(envs, host.Environment)
+		}
+	}
+
+	return model.Union(envs)
 }
 
 func (s *session) onlyEnvironment() (string, error) {

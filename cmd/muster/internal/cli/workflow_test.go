@@ -274,3 +274,18 @@ func TestOutputCallsThemWorkflows(t *testing.T) {
 		}
 	}
 }
+
+func TestSiteRefusesWorkflowsThatCannotRun(t *testing.T) {
+	t.Parallel()
+	for _, edit := range [][3]string{ // the text, its replacement, and the error
+		{"hosts: env:Dev", "hosts: web", `bare word "web"`},
+		{"do: stop, host: Dev/h00", "do: stop", "host is missing"},
+		{"do: stop", "do: stop, app: web, handler: reload", "no effect on stop"},
+		{"do: stop", "do: handler", "specify the app and the handler"},
+	} {
+		e := newShell(t).writeSite("muster.yaml", shopFile+strings.Replace(workflowsFile, edit[0], edit[1], 1))
+		if _, errs, code := e.run("apply " + e.folder + " --detach"); code == exitDone || !strings.Contains(errs, edit[2]) {
+			t.Errorf("%s: exit status %d, %s; want %q", edit[1], code, errs, edit[2])
+		}
+	}
+}
