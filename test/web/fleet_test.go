@@ -296,8 +296,10 @@ func TestRolloutStopsAtCanaryAndIsReverted(t *testing.T) {
 
 	m.power(drivers.Start, "web2")
 	waitText(p, ".head .status, .progress .status", "Stopped|1 failed|2 pending")
-	p.Tab("{O}").See("Open rollouts", "Stopped: the canary failed", "started by admin",
-		"1 drifted (1 also with another status)")
+	overview := p.Tab("{O}")
+	overview.See("Open rollouts", "Stopped: the canary failed", "started by admin",
+		"Drift also on 1 host with another status")
+	overview.Screenshots("overview-stopped")
 
 	m.unblock("web2")
 	p.Click("Revert")
@@ -348,4 +350,39 @@ func TestHostTabsReadFilesRunCommandsAndRetry(t *testing.T) {
 	p.Eval(`addEventListener("copy", () => (window.copied = getSelection().anchorNode.textContent))`)
 	p.Press(kb.Tab + kb.Enter)
 	p.Wait(`/^Time,Kind,What happened,Result,By\n.*,Change,.*,failed,admin\n$/.test(window.copied)`)
+}
+
+func TestListsLeaveRoomForTheirMainColumn(t *testing.T) {
+	t.Parallel()
+	m := startMachines(lab.Organization(t, "Widths"), "web1", "web2")
+	m.Do("PUT", "{O}/applications/web",
+		`{"description": "The public site, with its virtual hosts, its certificates and a reverse proxy for the shop"}`)
+	m.edit("web1")
+	m.waitHosts("state:drifted", 1)
+	m.power(drivers.Off, "web2")
+	m.Do("POST", "{E}/hosts/web2/settings/", `{"key": "port", "value": 8443}`)
+
+	p := m.Open("{O}")
+	p.See("1 offline", "2 causes on 2 hosts") // web2 counts once, although a change is waiting for it
+	p.Gone("No rollout is open")
+	for list, text := range map[string]string{"rollouts": "Change setting port", "applications": "1 resource drifted"} {
+		p.Visit("{O}/" + list)
+		p.See(text)
+		p.Screenshots("list-" + list)
+		p.Resize(1300, 900)
+		p.Wait(`[...document.querySelectorAll("td")].every((cell) =>
+			cell.scrollWidth <= cell.clientWidth && cell.offsetWidth <= document.querySelector("td.main-text").offsetWidth)`)
+	}
+}
+
+func TestDriftShowsOnlyTheAttributesThatDiffer(t *testing.T) {
+	t.Parallel()
+	m := startMachines(lab.Organization(t, "Differing"), "web1")
+	m.edit("web1")
+	p := m.Open("{O}/hosts/Production/web1/drift")
+	p.See("512m")
+	waitText(p, ".attributes td", "")
+
+	must(t, os.Chmod(m.file("web1"), 0o600))
+	waitText(p, ".attributes td", "mode|0644|0600")
 }

@@ -395,7 +395,7 @@ func (p *Page) Screenshot(name string) {
 	must(p.t, os.WriteFile(filepath.Join(dir, name+".png"), picture, 0o644))
 }
 
-// Screenshots writes NAME-light, NAME-dark, NAME-1024 and NAME-390 like Screenshot.
+// Screenshots writes NAME-light and NAME-dark like Screenshot, and both again for narrower windows, as NAME-dark-390.
 func (p *Page) Screenshots(name string) {
 	p.t.Helper()
 	if os.Getenv("MUSTER_WEB_SHOTS") == "" {
@@ -406,13 +406,13 @@ func (p *Page) Screenshots(name string) {
 	for _, theme := range []string{"dark", "light"} {
 		p.Theme(theme)
 		p.Screenshot(name + "-" + theme)
-	}
+		for _, width := range []int64{1300, 1024, 390} {
+			p.Resize(width, 844)
+			p.Settle()
+			p.Screenshot(fmt.Sprintf("%s-%s-%d", name, theme, width))
+		}
 
-	for _, width := range []int64{1024, 390} {
-		p.Resize(width, 844)
+		p.Resize(1440, 900)
 		p.Settle()
-		p.Screenshot(fmt.Sprintf("%s-%d", name, width))
 	}
-
-	p.Resize(1440, 900)
 }

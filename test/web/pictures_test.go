@@ -9,13 +9,22 @@ import (
 	"github.com/muster-hq/muster/drivers"
 )
 
+// sampleHistory makes the page receive a day of drift history, because the organization is only a minute old.
+const sampleHistory = `{
+	const drifted = [0, 0, 1, 1, 0, 0, 0, 2, 6, 6, 4, 1, 0, 0, 0, 1, 1, 0, 0, 0, 1, 2, 2, 3];
+	const items = drifted.map((n, hour) => ({ time: new Date(Date.now() - (24 - hour) * 3600_000), states: { drifted: n } }));
+	const original = fetch;
+	window.fetch = async (url, options) => String(url).includes("/_history") ? Response.json({ items }) : original(url, options);
+}`
+
 // BenchmarkPictures takes the screenshots in docs/images. It is a benchmark so that it only runs on request.
 func BenchmarkPictures(b *testing.B) {
 	hosts := numberedHosts("web", 48)
 	staging := numberedHosts("preview", 8)
-	m := startMachines(lab.Organization(b, "Acme"), hosts...)
+	m := startMachines(lab.Organization(b, "Acme"))
+	m.enrollWith(`{"uses": 0, "applications": ["web"], "labels": {"team": "shop"}}`, "Production", hosts...)
 	m.Do("POST", "{O}/environments/", `{"name": "Staging"}`)
-	m.enroll("Staging", staging...)
+	m.enrollWith(`{"uses": 0, "applications": ["web"], "labels": {"team": "qa"}}`, "Staging", staging...)
 	m.Do("POST", "{O}/roles/", `{"name": "web", "q": "*", "applications": ["web"]}`)
 
 	// Run the workflow while all hosts are healthy.
@@ -31,15 +40,23 @@ func BenchmarkPictures(b *testing.B) {
 	// Cause drift, a rollout with failed and offline hosts, and a change that waits for approval.
 	m.edit(staging[:3]...)
 	must(b, os.Chmod(m.file(staging[0]), 0o600))
-	m.block(hosts[11], hosts[37])
+	for _, host := range []string{hosts[11], hosts[37]} {
+		must(b, os.MkdirAll(m.roots[host]+"/etc/nginx/tls.conf/old", 0o755))
+	}
+
 	m.power(drivers.Off, hosts[46:]...)
-	m.waitHosts("state:drifted", 5)
-	alice.Do("POST", "{E}/settings/", `{"key": "port", "value": 8443}`)
+	m.waitHosts("state:drifted", 3)
+	alice.Do("POST", "{O}/applications/",
+		`{"name": "tls", "files": [{"name": "tls.conf", "path": "/etc/nginx/tls.conf", "template": {"name": "tls.conf"}}]}`)
+	alice.Upload("{O}/applications/tls/files/tls.conf/content", "ssl_protocols TLSv1.3;\n")
+	alice.Do("POST", "{O}/roles/", `{"name": "https", "q": "env:Production", "applications": ["tls"]}`)
 	m.WaitFor("{O}/rollouts/?state=open", `"succeeded":44,"failed":2`)
 	m.Do("PUT", "{O}/environments/Staging", `{"gates": {"approvalAbove": 5}}`)
 	request := alice.RequestApproval("POST", "{O}/environments/Staging/settings/", `{"key": "port", "value": 8080}`)
 
-	p := m.Open("{O}")
+	p := m.Open("{O}/roles")
+	p.Eval("(() => " + sampleHistory + ")()")
+	p.Visit("{O}")
 	p.See("1 approval, 3 causes on 7 hosts")
 	p.Screenshots("overview")
 	p.Click("css:a.rollout")

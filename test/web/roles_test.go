@@ -33,7 +33,10 @@ func TestMachineGetsAndLosesApplicationWithLabelOfRole(t *testing.T) {
 
 	p.Visit("{O}/hosts/Production/web5/applications")
 	p.See("Roles front", "From role front")
-	p.Screenshot("role-host")
+	p.Wait(`document.querySelector("[aria-label='Uninstall web']:disabled")?.title.includes("role front")`)
+	p.Screenshots("role-host")
+	p.Visit("{O}/hosts")
+	waitText(p, "td.host-roles", "front, role=web")
 	p.Visit("{O}/hosts/Production/web5/settings?of=applications:web&key=port")
 	p.See("Role front", "set on role front")
 	waitText(p, ".levels .effective", "8080")

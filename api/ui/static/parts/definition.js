@@ -39,7 +39,7 @@ export function DefinitionList({ org, kind, purpose, columns, adding, onAdd, tab
   `;
   const all = [
     { title: "Name", value: (row) => row.name, cell: nameCell, class: "truncate", width: "22%" },
-    { title: "Description", value: (row) => row.description ?? "", class: "muted truncate optional" },
+    { title: "Description", value: (row) => row.description ?? "", class: "muted main-text optional" },
     ...columns,
     siteColumn(source.data?.items),
     {

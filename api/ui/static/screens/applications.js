@@ -27,12 +27,12 @@ export default function Applications({ org }) {
   const copies = useData(orgPath(org, "purchased", "applications", ""), { on: ["application"] }).data?.items ?? [];
   const origin = (app) => originText(copies.find(({ name }) => name === app.name));
   const columns = [
-    copies.length > 0 && { title: "Library", value: origin, class: "muted truncate optional", width: 150 },
-    { title: "Contents", value: contents, class: "muted truncate optional", width: "24%" },
+    copies.length > 0 && { title: "Library", value: origin, class: "muted truncate fit optional" },
+    { title: "Contents", value: contents, class: "muted truncate fit optional" },
     {
       title: "Drift",
       value: drifted,
-      width: 170,
+      class: "truncate fit",
       cell: (app) => drifted(app) > 0 && html`<${Status} kind="drift">${count(drifted(app), "resource")} drifted<//>`,
       href: (app) => usageURL(org, "application", app.name, "drift"),
     },

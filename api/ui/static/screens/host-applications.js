@@ -37,7 +37,7 @@ function useApplication(org, path, name, reads) {
   return expands ? expanded : stored;
 }
 
-function Application({ org, path, name, roles, site, hasMachine, mayInspect, act, refused }) {
+function Application({ org, path, name, roles, keptRoles, site, hasMachine, mayInspect, act, refused }) {
   const reads = may("view", org);
   const { data, error } = useApplication(org, path, name, reads);
   const handlers = data?.handlers?.filter((handler) => hasMachine && handler.name) ?? [];
@@ -49,9 +49,17 @@ function Application({ org, path, name, roles, site, hasMachine, mayInspect, act
   const origins = roles.map(
     (role) => html`<a class="tag on" href=${roleURL(org, role.name)}>From role ${role.name}</a>`,
   );
+  // Uninstalling is how a host leaves a role that no longer matches its facts.
+  const assigner = roles.find((role) => !keptRoles?.includes(role.name));
   const actions = html`
     <${Menu} class="btn s" label="Run handler" items=${runs} />
-    <button class="btn s" aria-label="Uninstall ${name}" onClick=${() => act("remove", { application: name })}>
+    <button
+      class="btn s"
+      aria-label="Uninstall ${name}"
+      disabled=${Boolean(assigner)}
+      title=${assigner && `To uninstall it, remove the application or this host from the role ${assigner.name}.`}
+      onClick=${() => act("remove", { application: name })}
+    >
       Uninstall
     </button>
   `;
@@ -112,6 +120,7 @@ export default function HostApplications({ org, env, host, path, doc, summary, a
         path=${path}
         name=${name}
         roles=${giving(name)}
+        keptRoles=${doc.keptRoles}
         site=${siteOf(name)}
         hasMachine=${doc.state !== "DEFINED"}
         mayInspect=${mayInspect}

@@ -44,17 +44,23 @@ function describe(resource, errors) {
   };
 }
 
-function Attributes({ expected, actual }) {
+/** The API reports a user with ComodIT's names. These are the names in an application. */
+const userAttributes = { dir: "home", gecos: "fullName", gid: "loginGroup", passwordHash: "password" };
+
+/** Attributes shows the attributes that differ. */
+function Attributes({ type, expected, actual }) {
   const text = (value) => (typeof value === "object" ? JSON.stringify(value) : String(value ?? "–"));
-  const differs = (name) => text(expected[name]) !== text(actual[name]);
-  const matters = (name) =>
-    !unlisted.includes(name) && name in actual && expected[name] !== "" && (name !== "present" || differs(name));
+  // The agent reports a secret only if it differs, and masks both values.
+  const differs = (name) => text(expected[name]) !== text(actual[name]) || /^\*{3,}$/.test(text(actual[name]));
+  const isUser = type === "users";
+  const hidden = isUser ? [...unlisted, "group", "home"] : unlisted; // gid and dir repeat these
+  const matters = (name) => !hidden.includes(name) && name in actual && expected[name] !== "" && differs(name);
   const names = Object.keys(expected).filter(matters);
   const line = (name) => html`
     <tr>
-      <td>${name}</td>
+      <td>${(isUser && userAttributes[name]) || name}</td>
       <td class="mono">${text(expected[name])}</td>
-      <td class="mono ${differs(name) ? "differs" : ""}">${text(actual[name])}</td>
+      <td class="mono differs">${text(actual[name])}</td>
     </tr>
   `;
   if (names.length === 0) return null;
@@ -217,7 +223,7 @@ function Detail({ org, env, host, path, summary, act, refusal, item }) {
           found &&
           !reason &&
           !isPlaybook &&
-          html`<${Attributes} expected=${found.expectedState} actual=${found.currentState} />`
+          html`<${Attributes} type=${item.type} expected=${found.expectedState} actual=${found.currentState} />`
         }
         ${isFile && !online && html`<p class="muted">The lines are shown when the agent is online again.</p>`}
         ${

@@ -33,6 +33,7 @@ function columnsOf(org) {
         ${updatesText(updates)}
       </span>
     `;
+  const labels = (row) => Object.entries(row.labels ?? {}).map(([key, value]) => `${key}=${value}`);
   return [
     {
       title: "Name",
@@ -48,6 +49,12 @@ function columnsOf(org) {
       cell: HostStatus,
     },
     { title: "Reason", class: "host-reason muted truncate", value: reasonText },
+    {
+      title: "Roles and labels",
+      unsorted: true,
+      class: "host-roles truncate",
+      value: (row) => [...(row.roles ?? []), ...labels(row)].join(", "),
+    },
     {
       title: "Updates",
       unsorted: true,

@@ -48,24 +48,27 @@ function Summary({ org, fleet: { total, states } }) {
   const heading = usePage({ title: "Overview", command: command("status", { by: "environment", org }) });
   const history = useData(orgPath(org, "hosts", "_history") + "?since=24h", { on: ["drift"] }).data?.items ?? [];
   const points = history.map((sample) => ({ time: sample.time, value: sample.states.drifted ?? 0 }));
-  // A host has one status, so those that have also failed or are being updated do not count as drifted there. The
-  // sidebar counts them.
+  // Like the chart and the environments, the summary counts each host once, by its status. A host that has failed or is
+  // being updated may have drift as well, which the sidebar includes.
   const withDrift = useData(orgPath(org, "drift", "") + "?limit=1", onHosts).data?.hosts ?? 0;
-  const twice = Math.max(withDrift - (states.drifted ?? 0), 0);
-  const counts = { ...states, drifted: (states.drifted ?? 0) + twice };
-  const query = (state) => (state === "drifted" && twice ? "drift:*" : `state:${state}`);
+  const others = withDrift - (states.drifted ?? 0);
   const key = (state) => html`
-    <a key=${state} class="status ${hostStates[state].kind}" href=${hostsURL(org, query(state))}>
-      <strong>${number(counts[state])}</strong> ${hostStates[state].word.toLowerCase()}
-      ${state === "drifted" && twice > 0 && ` (${number(twice)} also with another status)`}
+    <a key=${state} class="status ${hostStates[state].kind}" href=${hostsURL(org, `state:${state}`)}>
+      <strong>${number(states[state])}</strong> ${hostStates[state].word.toLowerCase()}
     </a>
   `;
-  const present = exceptions.filter((state) => counts[state]);
+  const alsoDrifted = html`
+    <a class="small muted" href=${hostsURL(org, "drift:* -state:drifted")}>
+      Drift also on ${count(others, "host")} with another status
+    </a>
+  `;
+  const present = exceptions.filter((state) => states[state]);
   return html`
     <section class="card summary" aria-label="Fleet">
       <div>
         <h1 class="big" tabindex="-1" ref=${heading}>${headline(total, states["in-sync"])}</h1>
         <div class="keys">${(present.length || !total ? present : ["in-sync"]).map(key)}</div>
+        ${total > 0 && others > 0 && alsoDrifted}
       </div>
       <${TrendChart} points=${points} current=${states.drifted ?? 0} />
     </section>
@@ -80,8 +83,9 @@ function useCauses(org) {
   const others = "state:failed,offline,not-applied";
   const drift = useData(withQuery(orgPath(org, "drift", ""), { limit: maxCauses }), onHosts).data;
   const rest = useData(fleetPath(org, { q: others, group: "reason", limit: 1 }), onHosts).data;
+  // state:updating also matches hosts that have an open change, but are counted under another status.
   const waiting = useData(
-    fleetPath(org, { q: "state:updating agent:offline", group: "agent", limit: 1 }),
+    fleetPath(org, { q: `state:updating agent:offline -${others} -state:drifted`, group: "agent", limit: 1 }),
     onHosts,
   ).data;
   if (!drift || !rest) return {};
@@ -233,7 +237,9 @@ function Environments({ org, environments }) {
 
 function OpenRollouts({ org }) {
   // An offline host is counted once as offline, however many rollouts it lacks.
-  const rollouts = useOpenRollouts(org).data?.items.filter((rollout) => !rollout.catchingUp);
+  const open = useOpenRollouts(org).data?.items;
+  const rollouts = open?.filter((rollout) => !rollout.catchingUp || rollout.counts.failed > 0);
+  const idle = open?.length ? `Only offline hosts remain in ${count(open.length, "rollout")}.` : "No rollout is open.";
   const halt = ({ state, reason }) => sentence(state) + (reason ? `: ${reason}` : "");
   const entry = (rollout) => html`
     <a key=${rollout.id} class="rollout" href=${orgURL(org, "rollouts", rollout.id)}>
@@ -254,7 +260,7 @@ function OpenRollouts({ org }) {
   return html`
     <${Card} title="Open rollouts" actions=${link(orgURL(org, "rollouts"), "All rollouts")}>
       ${rollouts?.slice(0, 5).map(entry)}
-      ${rollouts?.length === 0 && html`<p class="padded muted">No rollout is open.</p>`}
+      ${rollouts?.length === 0 && html`<p class="padded muted">${idle}</p>`}
     <//>
   `;
 }
