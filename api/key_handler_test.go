@@ -112,7 +112,7 @@ func TestScopedKeySeesOnlyItsLevelExpiresAndShrinksWithItsOwner(t *testing.T) {
 	ci = g.key("admin", "PUT", "ci/_reset", "", 200)
 	g.Advance(80 * oneDay)
 	g.expectWarning(g.ask(ci, "PUT", portOf, port("82"), 200, ""), "API key ci expires at")
-	g.expectWarning(g.ask(ci, "PUT", portOf+"?dry_run=true", port("83"), 200, ""), "API key ci expires at")
+	g.expectWarning(g.ask(ci, "PUT", portOf+"&dry_run=true", port("83"), 200, ""), "API key ci expires at")
 	g.expectWarning(g.ask(ci, "GET", inAcme+"/hosts/", "", 200, ""), "API key ci expires at")
 	g.Advance(10 * oneDay)
 	g.ask(ci, "GET", waveEnv, "", 401, "key ci expired")

@@ -166,15 +166,15 @@ func TestReasonNamesDriftByKind(t *testing.T) {
 	s.Report("h00", "web", "services/nginx", `{"error": "denied"}`, model.Correction{})
 	expect("ERROR CANNOT_BE_CHECKED: service nginx cannot be checked")
 	s.Report("h00", "web", "files/site.conf", `{"mode": "0600"}`, model.Correction{})
-	expect("ERROR DRIFTED: /etc/site.conf has drifted; service nginx cannot be checked")
+	expect("ERROR DRIFTED: /etc/nginx/site.conf has drifted; service nginx cannot be checked")
 	s.Report("h00", "web", "packages/nginx", `{"installed": false}`, model.Correction{Attempts: 5, GaveUp: true})
 	s.Report("h00", "web", "services/nginx", "", model.Correction{})
-	expect("ERROR DRIFTED: /etc/site.conf, package nginx have drifted; the agent gave up correcting 1")
+	expect("ERROR DRIFTED: /etc/nginx/site.conf, package nginx have drifted; the agent gave up correcting 1")
 	s.Report("h00", "web", "packages/nginx", "", model.Correction{})
 	s.Expect(s.Act(model.Waves{},
 		`"action": "waive", "resource": "applications/web/files/site.conf", "for": "1h", "reason": "r"`),
 		"succeeded", model.RolloutCounts{Succeeded: 1})
-	expect("READY IN_SYNC: /etc/site.conf is waived")
+	expect("READY IN_SYNC: /etc/nginx/site.conf is waived")
 }
 
 func TestHostIsUpdatingWhileItsChangeIsStillBeingPlanned(t *testing.T) {

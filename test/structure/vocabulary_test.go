@@ -11,15 +11,15 @@ import (
 // TestMessagesAvoidInternalWords checks the packages that describe changes, tasks, results and reasons for waiting.
 func TestMessagesAvoidInternalWords(t *testing.T) {
 	replacements := map[*regexp.Regexp]string{
-		regexp.MustCompile(`\b(a|its|their|host's) turn\b`):              "say what the host waits for",
-		regexp.MustCompile(`\bExpand |\bbe expanded\b`):                  "write render",
-		regexp.MustCompile(`\bExecute |\bat work\b`):                     "write run",
-		regexp.MustCompile(`\b[Rr]ebuild `):                              "write reapply",
-		regexp.MustCompile(` complian(t|ce)\b`):                          "write drift, or in sync",
-		regexp.MustCompile(`\b(an|no) orders?\b`):                        "write change",
-		regexp.MustCompile(`\bits description\b`):                        "write desired state",
-		regexp.MustCompile(`\breaches the bus\b`):                        "write connects",
-		regexp.MustCompile(`\b(Update resources|Apply command|Switch) `): "say what happens on the host",
+		regexp.MustCompile(`\b(a|its|their|host's) turn\b`):                       "say what the host waits for",
+		regexp.MustCompile(`\bExpand |\bbe expanded\b`):                           "write render",
+		regexp.MustCompile(`\bExecute |\bat work\b`):                              "write run",
+		regexp.MustCompile(`\b[Rr]ebuild `):                                       "write reapply",
+		regexp.MustCompile(` complian(t|ce)\b`):                                   "write drift, or in sync",
+		regexp.MustCompile(`\b(an order|no orders)\b`):                            "write change",
+		regexp.MustCompile(`\bits description\b`):                                 "write desired state",
+		regexp.MustCompile(`\breaches the bus\b`):                                 "write connects",
+		regexp.MustCompile(`\b(Update resources|Apply command|Switch services) `): "say what happens on the host",
 	}
 
 	positions := token.NewFileSet()

@@ -355,7 +355,7 @@ func (o *HostPlan) unifiedDiff(path string, prev, cur []byte, existed, exists bo
 	case err != nil:
 		return "", "not shown: " + err.Error()
 	case diff == "" && existed && exists:
-		return "", "its description stays the same, except perhaps for masked secrets"
+		return "", "its desired state stays the same, except perhaps for masked secrets"
 	case len(diff) > maxFileDiff || len(diff) > *o.Budget:
 		return "", "the diff is too long"
 	}

@@ -13,9 +13,9 @@ func TestRiskyIsValidatedAndInherited(t *testing.T) {
 	for _, c := range []struct{ application, file, want string }{
 		{`null`, `null`, "warning: a mistake in /etc/ssh/sshd_config"},
 		{`true`, `false`, "warning"},
-		{`false`, `{}`, "bus again within 60 s"},
+		{`false`, `{}`, "reconnect within 60 s"},
 		{`{"timeout":9,"check":["a"]}`, `true`, "`a` passes within 9 s"},
-		{`{"timeout":9,"check":["a"]}`, `{"check":["b"]}`, "again and `b` passes within 9 s"},
+		{`{"timeout":9,"check":["a"]}`, `{"check":["b"]}`, "reconnect and `b` passes within 9 s"},
 		{`{"chek":["a"]}`, `null`, "risky must be true, false"},
 		{`null`, `"yes"`, "risky must be true, false"},
 		{`null`, `{"timeout":1}`, "specify 5 to 3600 seconds"},

@@ -160,7 +160,7 @@ func TestDriftThatCannotBeDescribedIsNotAdopted(t *testing.T) {
 	s := newSiteWithAllKinds(t)
 	s.report("directories/data", `{"mode": "0700"}`)
 	for _, c := range []struct{ resource, observed, why string }{
-		{"files/site.conf", `{"type": "link"}`, "cannot state"},
+		{"files/site.conf", `{"type": "link"}`, "cannot declare"},
 		{"files/site.conf", `{"mode": "rwx"}`, "would be invalid"},
 		{"files/site.conf", `{"present": false}`, "handler"},
 		{"files/site.conf", `{"error": "denied"}`, "not reported its values"},
@@ -169,11 +169,11 @@ func TestDriftThatCannotBeDescribedIsNotAdopted(t *testing.T) {
 		{"services/nginx", `{"enabled": false}`, "start or stop"},
 		{"links/fixed", `{"path": "/etc/passwd"}`, "another resource"},
 		{"ini/size", `{"present": false, "reason": "/c is writable"}`, "/c is writable"},
-		{"ini/size", `{"validate": ["sh", "%s"]}`, "cannot state"},
+		{"ini/size", `{"validate": ["sh", "%s"]}`, "cannot declare"},
 		{"ini/size", `{"value": "caf\ufffd"}`, "UTF-8"},
 		{"git/code", `{"url": "https://example.net/a"}`, "credentials"},
 		{"git/code", `{"edits": ["a"]}`, "were edited"},
-		{"plugin.queue/mail", `{"command": "sh"}`, "cannot state"},
+		{"plugin.queue/mail", `{"command": "sh"}`, "cannot declare"},
 	} {
 		s.report(c.resource, c.observed)
 		s.Refused(model.Conflict, c.why, s.adopt(c.resource, new(model.Adoption)))

@@ -111,7 +111,7 @@ func (p *Proposal) describeValue(name string) {
 }
 
 func errCannotDeclare(name string) error {
-	return fmt.Errorf("its description cannot state what the machine has as %.40q: edit the application, reapply or waive",
+	return fmt.Errorf("the application cannot declare what the machine has as %.40q: edit it, reapply or waive",
 		name)
 }
 

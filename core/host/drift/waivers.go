@@ -96,7 +96,7 @@ func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow
 	// An existing waiver is simply overwritten below, so it does not count toward the limit.
 	if !agents.HasWaiver(tx, drifted) && len(state.Keys[model.WaiverRow](tx, model.ObjectsOf(h.ID))) >= maxPerHost {
 		return nil, model.Errorf(model.Conflict,
-			"host %q has %d waivers, which is the limit: revoke some, or change its description", h.Name, maxPerHost)
+			"host %q has %d waivers, which is the limit: revoke some, or change its desired state", h.Name, maxPerHost)
 	}
 
 	// Rows that were read must not be modified, so mark a copy of the drift as waived.
