@@ -420,7 +420,7 @@ func (t *Trial) test(ctx context.Context, reach func(context.Context) error) str
 
 	if reach != nil {
 		if err := retry(ctx, reach); err != nil {
-			return fmt.Sprintf("the agent did not reach the bus again within %.0f s\n%v", t.timeout().Seconds(), err)
+			return fmt.Sprintf("the agent did not reconnect within %.0f s\n%v", t.timeout().Seconds(), err)
 		}
 	}
 

@@ -39,7 +39,7 @@ func TestRiskyNetworkChangeIsUndone(t *testing.T) {
 	wrong := fmt.Sprintf(network, "192.0.2.9")
 	r.contains(r.muster(r.uploadArgs("net", wrong, "--dry-run")...),
 		"risky: undone unless the agent can reconnect within 5 s")
-	const why = "undone: the agent did not reach the bus again within 5 s"
+	const why = "undone: the agent did not reconnect within 5 s"
 	out := r.musterFails(r.uploadArgs("net", wrong)...)
 	r.contains(out, why)
 	r.contains(r.muster("host", "show", host), "put back: /etc/addresses", "restart service addresses")
@@ -73,7 +73,7 @@ func TestRiskyFirewallChangeIsUndone(t *testing.T) {
 
 	r.setRisky("out", `{"timeout":5}`) // the established connection survives the removal of the rule
 	r.contains(r.musterFails("app", "uninstall", "out", host),
-		"undone: the agent did not reach the bus again", "firewall rule set out")
+		"undone: the agent did not reconnect", "firewall rule set out")
 	r.expect(show, before)
 
 	r.sh("systemctl disable --now muster-agent; systemctl enable nftables; nft delete table inet muster")
