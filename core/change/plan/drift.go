@@ -33,7 +33,7 @@ func Differences(drift *model.DriftRow) []string {
 
 	out := []string{}
 	for _, key := range slices.Sorted(maps.Keys(want)) {
-		phrase := describeDifference(key, want[key], observed[key])
+		phrase := describeDifference(resourcetype.DeclaredAttribute(drift.Type, key), want[key], observed[key])
 		if drift.Type == "sudoers" && key == "content" && want[key] != resourcetype.Mask { // there is no diff to ask for
 			phrase = cmp.Or(listChanges(key, linesOf(want[key]), linesOf(observed[key])), phrase)
 		}
@@ -75,13 +75,13 @@ func DescribeDrift(c *model.DriftRow, key string) (model.Sync, string) {
 		words = cannotBeChecked + strings.TrimPrefix(why, resourcetype.Noun(c.Type)+" "+key+": ")
 	}
 
-	return kind, model.PlainText(title(c.Type, key) + ": " + words)
+	return kind, model.PlainText(ResourceTitle(c.Type, key) + ": " + words)
 }
 
 const cannotBeChecked = "cannot be checked: "
 
-// title names a resource in a sentence: "/etc/motd", "service nginx".
-func title(kind, key string) string {
+// ResourceTitle names a resource in a sentence: "/etc/motd", "service nginx".
+func ResourceTitle(kind, key string) string {
 	if (strings.HasPrefix(key, "/") && !model.IsEntryType(kind)) || key == kind {
 		return key
 	}
@@ -119,7 +119,7 @@ func describeDifference(key string, want, found any) string {
 		return strings.Join(strings.Fields(fmt.Sprintf("%.1000v", found)), " ")
 	case "content":
 		return ContentDiffers
-	case "passwordHash":
+	case "password":
 		return "the password differs"
 	}
 

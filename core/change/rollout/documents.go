@@ -228,6 +228,12 @@ func (v Viewer) describe(all, visible status) model.Rollout {
 		return visible.WavesIn(row.EnvID) != visible.Waves
 	})
 
+	isElsewhere := func(row *model.RolloutHostRow) bool { return row.EnvID != visible.rows[0].EnvID }
+	if doc.ByEnvironment && !slices.ContainsFunc(visible.rows, isElsewhere) {
+		doc.Waves = visible.EffectiveWaves(visible.rows[0].EnvID)
+		doc.ByEnvironment = false
+	}
+
 	// Cause says where the request was made.
 	if v.mayRead(visible.Cause.EnvID, visible.Cause.HostID) {
 		doc.Request = visible.Cause.Request
@@ -578,7 +584,7 @@ func turnReason(row *model.RolloutHostRow) string {
 		return document.LeavingReason
 	}
 
-	return "its turn has not come"
+	return "waits for the rollout to reach it"
 }
 
 // host builds the API document of one host in a rollout. For a pending or running host it says what the host is waiting
@@ -699,7 +705,7 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 		out.Waiting = append(out.Waiting, model.RolloutWait{
 			Environment: host.Environment,
 			Host:        host.Host,
-			Waiting:     cmp.Or(host.Reason, "its driver is at work"),
+			Waiting:     cmp.Or(host.Reason, "the platform is working on it"),
 			Step:        host.Step,
 		})
 	}

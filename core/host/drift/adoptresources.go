@@ -106,11 +106,12 @@ func (p *Proposal) copyValues(fields map[string]any) error {
 }
 
 func (p *Proposal) describeValue(name string) {
-	p.describe("set %s of %s in application %s to %s", name, p.noun(), p.app.Name, p.observed[name])
+	p.describe("set %s of %s in application %s to %s",
+		resourcetype.DeclaredAttribute(p.Drift.Type, name), p.noun(), p.app.Name, p.observed[name])
 }
 
 func errCannotDeclare(name string) error {
-	return fmt.Errorf("its description cannot state what the machine has as %.40q: edit the application, reapply or waive",
+	return fmt.Errorf("the application cannot declare what the machine has as %.40q: edit it, reapply or waive",
 		name)
 }
 

@@ -37,7 +37,7 @@ func Find(r state.Reader, h *model.HostRow, name string) (*model.DriftRow, error
 // several rows.
 func find[T any](r state.Reader, rows []*T, name string, resourceOf func(*T) model.HostResource) (found *T, err error) {
 	if name == "" {
-		return nil, model.Errorf(model.Invalid, "resource is missing: name it as applications/APPLICATION/COLLECTION/NAME")
+		return nil, model.Errorf(model.Invalid, "resource is missing: name it as applications/APPLICATION/TYPE/NAME")
 	}
 
 	firstID := ""
@@ -96,7 +96,7 @@ func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow
 	// An existing waiver is simply overwritten below, so it does not count toward the limit.
 	if !agents.HasWaiver(tx, drifted) && len(state.Keys[model.WaiverRow](tx, model.ObjectsOf(h.ID))) >= maxPerHost {
 		return nil, model.Errorf(model.Conflict,
-			"host %q has %d waivers, which is the limit: revoke some, or change its description", h.Name, maxPerHost)
+			"host %q has %d waivers, which is the limit: revoke some, or change its desired state", h.Name, maxPerHost)
 	}
 
 	// Rows that were read must not be modified, so mark a copy of the drift as waived.

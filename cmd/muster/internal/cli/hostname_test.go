@@ -110,3 +110,16 @@ func TestInventoryRunsInReferenceNameTheirHosts(t *testing.T) {
 		sh.expect(string(found[1])+" --dry-run", exitTasksFailed, "Dev/web1: it has no agent")
 	}
 }
+
+func TestTimelineFindsADeletedHostByItsBareName(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	sh.ok("env create Other")
+	sh.ok("host create old --env Other")
+	sh.ok("host delete old")
+	expectPrinted(sh, "host timeline old", "deleted host old")
+
+	sh.ok("host create old --env Dev")
+	sh.ok("host delete old")
+	sh.expect("host timeline old", exitFailed, "pass --env Dev or Other")
+}
