@@ -154,7 +154,7 @@ func TestOnlyEightStepsStartTogether(t *testing.T) {
 		store := runStalled(t, w)
 		synctest.Wait()
 		store.expectBegun(t, 8)
-		store.releaseOne()
+		time.Sleep(time.Second) // on the clock of synctest
 		store.expectBegun(t, 10)
 	})
 }
