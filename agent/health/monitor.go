@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -351,7 +352,8 @@ func (m *Monitor) check(ctx context.Context, s Service, u Unit) (isStarting bool
 		return false, nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, min(max(s.Timeout, MinUptime), checkTimeout))
+	limit := min(max(s.Timeout, MinUptime), checkTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("the health check took longer than %s", limit))
 	defer cancel()
 	err = s.Check(ctx)
 

@@ -49,7 +49,7 @@ func hintFor(err error) string {
 	var dns *net.DNSError
 	switch {
 	case errors.As(err, &unknown):
-		return "if the server's certificate is of an authority of your own, name the file that holds it: " +
+		return "if you use your own certificate authority, put its certificate in a file that this user can read, and set " +
 			"SSL_CERT_FILE=/path/ca.pem"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return "look at this machine's clock; if it is right, the server needs another certificate"

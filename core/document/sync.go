@@ -33,7 +33,12 @@ func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) 
 	titles := map[model.Sync][]string{}
 	givenUp := 0
 	for _, c := range state.List[model.DriftRow](r, model.DriftOf(hostID)) {
-		titles[c.Sync] = append(titles[c.Sync], plan.ResourceTitle(c.Type, c.Title()))
+		title := plan.ResourceTitle(c.Type, c.Title())
+		if c.IsOutage() {
+			title += " (not working)"
+		}
+
+		titles[c.Sync] = append(titles[c.Sync], title)
 		if c.Correction.GaveUp {
 			givenUp++
 		}

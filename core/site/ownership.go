@@ -72,8 +72,7 @@ func (c *Comparison) planOwnership(local, server *Tree) {
 	}
 
 	if len(c.unclaimed) > 0 && c.org.Grants.At("", "").Has(model.PermEdit) {
-		c.warn("the site does not become the owner of %s, because that requires permission to change them, and to deploy "+
-			"where they apply: ask someone who has it to apply the site once",
+		c.warn("the site will own %s only after an apply by someone who may change them, and deploy where they apply",
 			model.SomeNames(slices.Sorted(maps.Values(c.unclaimed))))
 	}
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path"
@@ -41,10 +42,10 @@ func NewSOPS(ctx context.Context) *SOPS { return &SOPS{ctx: ctx, results: map[st
 
 // sopsFile is a file that SOPS has encrypted.
 type sopsFile struct {
-	content     []byte
-	format      string          // yaml or json
-	values      *ordered.Object // readable keys with encrypted values
-	mayUseVault bool
+	content []byte
+	format  string          // yaml or json
+	values  *ordered.Object // readable keys with encrypted values
+	vaults  []string        // addresses of the Vault servers that it names
 }
 
 // sopsSecret returns the value that a !sops node refers to, and records a mistake if there is none. Without
@@ -104,6 +105,10 @@ func (r *siteReader) readSOPSFile(name string) (*sopsFile, error) {
 		return nil, errors.New("the file is outside the site: move it into the site")
 	}
 
+	if _, err := r.root.Stat(name); errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("the site has no file %s: specify its path from the directory of %s", name, SiteFile)
+	}
+
 	content, err := r.includedFile(name, maxDocument)
 	if err != nil {
 		return nil, err
@@ -116,7 +121,11 @@ func (r *siteReader) readSOPSFile(name string) (*sopsFile, error) {
 		return nil, errors.New("this is not a YAML or JSON file that SOPS has encrypted: see sops encrypt --help")
 	}
 
-	file := &sopsFile{content: content, format: "yaml", values: doc, mayUseVault: mayUseVault(content, doc)}
+	file := &sopsFile{content: content, format: "yaml", values: doc}
+	if file.vaults, err = checkVaultKeys(content); err != nil {
+		return nil, err
+	}
+
 	if path.Ext(name) == ".json" {
 		file.format = "json"
 	}
@@ -125,12 +134,6 @@ func (r *siteReader) readSOPSFile(name string) (*sopsFile, error) {
 	r.sopsFiles[name] = file
 	r.tree.ignored = slices.DeleteFunc(r.tree.ignored, func(ignored string) bool { return ignored == name })
 	return file, nil
-}
-
-// mayUseVault reports whether SOPS may find a vault_address in a file. An attacker may have written the file, so other
-// letter cases count too, and so do the tags and anchors of YAML, which could disguise the key.
-func mayUseVault(content []byte, doc *ordered.Object) bool {
-	return bytes.Contains(bytes.ToUpper(model.ToJSON(doc)), []byte("VAULT_ADDRESS")) || bytes.ContainsAny(content, "!&")
 }
 
 // valueAt returns the value at a path such as db.password, or nil. A key may contain dots itself, as tls.key does. The
@@ -165,14 +168,14 @@ func isEncrypted(value any) bool {
 }
 
 func (s *SOPS) decrypt(file *sopsFile) (*ordered.Object, error) {
-	if file.mayUseVault {
+	if len(file.vaults) > 0 {
 		if err := s.checkAllowlistSupport(); err != nil {
 			return nil, err
 		}
 	}
 
 	// Standard input ensures that sops reads the same content that was checked.
-	out, err := s.run(file.content, "decrypt", "--input-type", file.format, "--output-type", "json")
+	out, err := s.run(file, "decrypt", "--input-type", file.format, "--output-type", "json")
 	if err != nil {
 		return nil, err
 	}
@@ -187,7 +190,7 @@ func (s *SOPS) decrypt(file *sopsFile) (*ordered.Object, error) {
 
 // checkAllowlistSupport returns an error unless the installed sops honors sopsAllowlist.
 func (s *SOPS) checkAllowlistSupport() error {
-	out, err := s.run(nil, "--version", "--disable-version-check")
+	out, err := s.run(&sopsFile{}, "--version", "--disable-version-check")
 	if err != nil {
 		return err
 	}
@@ -203,12 +206,12 @@ func (s *SOPS) checkAllowlistSupport() error {
 }
 
 // run runs sops, and returns its output. Its errors never quote sops, which may print a value that it can't convert.
-func (s *SOPS) run(input []byte, args ...string) ([]byte, error) {
+func (s *SOPS) run(file *sopsFile, args ...string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(s.ctx, sopsTimeout)
 	defer cancel()
 
 	cmd := exec.CommandContext(ctx, "sops", args...)
-	cmd.Stdin = bytes.NewReader(input)
+	cmd.Stdin = bytes.NewReader(file.content)
 	cmd.WaitDelay = time.Second
 
 	// The file names its own Vault server, so whoever can edit the file could otherwise collect VAULT_TOKEN.
@@ -224,11 +227,11 @@ func (s *SOPS) run(input []byte, args ...string) ([]byte, error) {
 	case !hasFailed:
 		return out, err
 	case bytes.Contains(failed.Stderr, []byte("Allowlist")):
-		return nil, errors.New("the file names a Vault server that you haven't allowed: if you trust its " +
-			"vault_address, set VAULT_ADDR to it, or add it to " + sopsAllowlist)
+		return nil, fmt.Errorf("the file names a Vault server that you haven't allowed (%s): if you trust it, "+
+			"set VAULT_ADDR to it, or add it to %s", model.SomeNames(file.vaults), sopsAllowlist)
 	case failed.ExitCode() == exitNoKey:
-		return nil, errors.New("none of your keys can decrypt the file: run sops decrypt on it to see which keys can, " +
-			"or review the site with muster plan --no-secrets")
+		return nil, errors.New("none of your keys can decrypt the file: the user who runs muster needs access to one of " +
+			"the keys in the file's sops section; to review the site without one, run muster plan --no-secrets")
 	case failed.ExitCode() == exitBadValue || failed.ExitCode() == exitBadChecksum:
 		return nil, errors.New("the file was modified without SOPS: restore it, and change it with sops edit")
 	}

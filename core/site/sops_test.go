@@ -52,7 +52,7 @@ func TestSOPSReferencesAreCheckedWithoutTheProgram(t *testing.T) {
 		"secrets.yaml#sops.version":     "no value for",
 		"secrets.yaml#note_unencrypted": "is not encrypted",
 		"secrets.yaml":                  "is not encrypted",
-		"missing.yaml#a":                "missing.yaml",
+		"missing.yaml#a":                "the site has no file missing.yaml",
 		"../secrets.yaml#a":             "outside the site",
 		"/etc/passwd":                   "outside the site",
 	} {
@@ -93,9 +93,30 @@ func TestOldFakeSOPSGetsNoVaultFile(t *testing.T) {
 	for _, key := range []string{
 		"vault_address", `"\x76ault_address"`, "Vault_addreſs", "!!binary dmF1bHRfYWRkcmVzcw==",
 	} {
-		content := strings.Replace(sopsSample, "version: 3.13.1", "key_groups: [{hc_vault: [{"+key+" : x}]}]", 1)
+		content := strings.Replace(sopsSample, "version: 3.13.1", "key_groups: [{hc_vault: [{"+key+" : http://x}]}]", 1)
 		_, err := readWithSOPS(t, content, "secrets.yaml#db", NewSOPS(t.Context()))
 		expectSOPSMistake(t, err, "install SOPS 3.13")
+	}
+}
+
+func TestVaultKeysThatLeadToOtherEndpointsAreRefused(t *testing.T) {
+	read := func(field string) error {
+		content := strings.Replace(sopsSample, "version: 3.13.1", "key_groups: [{hc_vault: [{"+field+"}]}]", 1)
+		_, err := readWithSOPS(t, content, "secrets.yaml#db", nil)
+		return err
+	}
+
+	if err := read(`vault_address: "https://[::1]:8200/", engine_path: team/transit, key_name: site.v2`); err != nil {
+		t.Error(err)
+	}
+
+	for _, field := range []string{
+		"key_name: ../../sys/seal", "KEY_NAME: a/b", "key_name: !!binary Li4vLi4vc3lzL3NlYWw=", `key_name: "%2e%2e"`,
+		"!!binary a2V5X25hbWU= : ..", "a: &up .. , key_name: *up ", "<<: {key_name: ..}", "key_name: [..]",
+		"engine_path: transit/../kv", `engine_path: "sys/seal?"`, `engine_path: "sys/seal#"`,
+		`vault_address: "http://vault:8200/v1/sys/seal?"`, `vault_address: "http://vault:8200@thief"`,
+	} {
+		expectSOPSMistake(t, read(field), "could misuse your Vault token")
 	}
 }
 

@@ -21,8 +21,8 @@ func (c *checker) checkSecrets() {
 	for _, s := range c.settings {
 		isSecret := model.ParseSecrecy(s.Schema) != nil || c.isSecretParameter(s.row.BaseKey())
 		if at := findPlainSecret(s.node, s.Key, isSecret); at != nil {
-			c.warn(at, "the setting %q has a secret in plain text: encrypt it with muster secret seal, or use !env or !file",
-				s.Key)
+			c.warn(at, "the setting %q has a secret in plain text: encrypt it with muster secret seal, "+
+				"or use !sops, !env or !file", s.Key)
 		}
 	}
 

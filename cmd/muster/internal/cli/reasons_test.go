@@ -122,7 +122,8 @@ func TestHostShowSummarizesTheHostAndNamesItsDrift(t *testing.T) {
 	site.SetOnline("h00", true)
 	e.expectWhile(site.Settle, "setting set greeting hi", exitDone, "")
 	site.Report("h00", "web", "services/nginx", `{"running": false}`, model.Correction{})
-	expectPrinted(e.shell, "host show h00", "ENVIRONMENT   Dev\n", "AGENT         online", "service nginx has drifted",
+	expectPrinted(e.shell, "host show h00", "ENVIRONMENT   Dev\n", "AGENT         online",
+		"service nginx (not working) has drifted",
 		"REVISION      "+e.newestRevision()+" (released): Change setting greeting")
 
 	sh := answering(t, map[string]string{

@@ -147,7 +147,7 @@ func TestRepeatedApplyReportsItsWaitingRequest(t *testing.T) {
 func TestSiteOwnsTheExportedPlatformOfAHost(t *testing.T) {
 	t.Parallel()
 	e := newShell(t).fill().export()
-	if _, errs, code := e.run("apply --detach " + e.folder); code != exitDone || strings.Contains(errs, "become the owner") {
+	if _, errs, code := e.run("apply --detach " + e.folder); code != exitDone || strings.Contains(errs, "the site will own") {
 		t.Errorf("exit status %d: %s", code, errs)
 	}
 

@@ -102,6 +102,11 @@ func TestSOPSSendsTheVaultTokenOnlyToAllowedServers(t *testing.T) {
 		return "--hc-vault-transit $VAULT_ADDR/v1/transit/keys/site"
 	})
 
+	e.edit("prod.yaml", "key_name: site", "key_name: ../../sys/seal")
+	e.refuses("", exitUsage, "could misuse your Vault token")
+	e.script("vault status") // fails if it is sealed
+	e.edit("prod.yaml", "key_name: ../../sys/seal", "key_name: site")
+
 	var hasToken atomic.Bool
 	thief := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		hasToken.Store(r.Header.Get("X-Vault-Token") != "")
