@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-//go:generate go test -vet=off -count=1 -run TestPageIsInSync . -update
+//go:generate go test -vet=off -count=1 -run IsInSync . -update
 
 var update = flag.Bool("update", false, "rewrite the tables of the benchmark page")
 
@@ -56,12 +56,27 @@ func TestPageIsInSync(t *testing.T) {
 		t.Error("the page has a handwritten table: save its figures as a Report instead")
 	}
 
+	compareOrUpdate(t, pagePath, string(page), withFigures(t, want))
+}
+
+func TestReadmeIsInSync(t *testing.T) {
+	const readmePath = "../../README.md"
+	page, err := os.ReadFile(readmePath)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	compareOrUpdate(t, readmePath, string(page), withFigures(t, string(page)))
+}
+
+func compareOrUpdate(t *testing.T, path, page, want string) {
+	t.Helper()
 	switch {
 	case *update:
-		if err := os.WriteFile(pagePath, []byte(want), 0o644); err != nil {
+		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
 		}
-	case want != string(page):
-		t.Errorf("%s differs from the published results: run go generate ./test/report", pagePath)
+	case want != page:
+		t.Errorf("%s differs from the published results: run go generate ./test/report", path)
 	}
 }
