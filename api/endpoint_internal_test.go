@@ -38,7 +38,7 @@ func TestEndpointsReadTheDeclaredKindOfBody(t *testing.T) {
 		isJSON := kind != noBody && kind != textBody && kind != streamBody && !kind.isUpload()
 		if kind.isUpload() != (r.Body.Media == spec.MediaForm) || isJSON != (declared != nil) ||
 			(isJSON && (kind == listBody) != (declared.Kind() == reflect.Slice)) {
-			t.Errorf("%s declares the body %q, and reads one of kind %d", r.Name, r.Body, kind)
+			t.Errorf("%s declares the body %v, and reads one of kind %d", r.Name, r.Body, kind)
 		}
 	}
 }

@@ -173,7 +173,7 @@ func (c *contract) check(method, path string, request []byte, a answer) error {
 
 	if a.body == "" {
 		if a.status < 300 && route.Response.Type != nil {
-			return fmt.Errorf("the response lacks its %s", route.Response)
+			return fmt.Errorf("the response lacks its %v", route.Response)
 		}
 
 		return nil

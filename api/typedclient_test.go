@@ -80,7 +80,7 @@ func TestHandlersDecodeTheDeclaredBodies(t *testing.T) {
 			a := w.send(r.Method, path, string(model.ToJSON(doc)))
 			tried++
 			if a.Code != http.StatusBadRequest || !strings.Contains(problem(a), name) {
-				t.Errorf("%s does not read %s of %s: %d %.200s", r.Name, name, r.Body, a.Code, a.Body)
+				t.Errorf("%s does not read %s of %v: %d %.200s", r.Name, name, r.Body, a.Code, a.Body)
 			}
 		}
 	}
