@@ -230,7 +230,7 @@ func (s *SOPS) run(file *sopsFile, args ...string) ([]byte, error) {
 		return nil, fmt.Errorf("the file names a Vault server that you haven't allowed (%s): if you trust it, "+
 			"set VAULT_ADDR to it, or add it to %s", model.SomeNames(file.vaults), sopsAllowlist)
 	case failed.ExitCode() == exitNoKey:
-		return nil, errors.New("none of your keys can decrypt the file: the user who runs muster needs access to one of " +
+		return nil, errors.New("none of your keys can decrypt the file: the current user needs access to one of " +
 			"the keys in the file's sops section; to review the site without one, run muster plan --no-secrets")
 	case failed.ExitCode() == exitBadValue || failed.ExitCode() == exitBadChecksum:
 		return nil, errors.New("the file was modified without SOPS: restore it, and change it with sops edit")

@@ -236,7 +236,7 @@ func isTransient(err error) bool {
 	return exitStatus(err) == exitUnreachable || model.CodeOf(err) == model.Unknown
 }
 
-// pollBackoff returns the minimum pause after a poll that began at start. The server reads every host of a rollout for
+// pollBackoff returns the minimum pause after a poll with this start time. The server reads every host of a rollout for
 // each poll, so polling a large one at the usual rate would slow it down.
 func pollBackoff(start time.Time) time.Duration { return min(4*time.Since(start), 2*time.Second) }
 
