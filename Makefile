@@ -25,7 +25,7 @@ help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-15s %s\n", $$1, $$2}'
 
 build: ## build bin/muster and bin/muster-agent as static programs
-	@test -e bin/muster || echo "The first build takes about 3 minutes on two cores. Later builds take seconds."
+	@test -e bin/muster || echo "The first build can take several minutes. Later builds take seconds."
 	$(GOBUILD) -o bin/ ./cmd/muster ./cmd/muster-agent
 
 packages: ## build deb and rpm packages for amd64 and arm64 in dist/; SERVER_ARCHS=amd64 builds only one server
@@ -96,7 +96,7 @@ bench: build ## compare the server with etcd and bare Raft (12 minutes on an idl
 	@exec .cache/bench -bin bin $(if $(STORE),-store $(STORE)) $(if $(ONLY),-only $(ONLY))
 
 .PHONY: bench-day
-bench-day: build ## measure a working day with up to 10,000 hosts (40 minutes on an idle machine); ONLY=1000 runs one size
+bench-day: build ## measure a working day with up to 10,000 hosts (needs an idle machine for up to an hour); ONLY=1000 runs one size
 	@scripts/setup-lab rabbitmq-server
 	@go test -v -run '^$$' -bench 'Day/$(if $(ONLY),^$(ONLY)$$)' -benchtime 1x -timeout 0 ./test/day
 
