@@ -45,6 +45,7 @@ func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) 
 	}
 
 	addReason := func(kind model.Sync, singular, plural string) {
+		slices.Sort(titles[kind]) // the rows are ordered by a hash of random IDs
 		if n := len(titles[kind]); n == 1 {
 			reasons = append(reasons, titles[kind][0]+" "+singular)
 		} else if n > 1 {
