@@ -358,6 +358,10 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		Timing: cluster.Timing{
 			Multiplier:    m.cfg.RaftMultiplier,
 			SnapshotBytes: uint64(m.cfg.RaftSnapshotMiB) << 20,
+
+			// A short retention of changes would free little if their files stayed for another day.
+			ContentAge: min(m.cfg.Changes.Age, day),
+			Collect:    min(m.cfg.Changes.Age, day) / 24,
 		},
 		Now:               wallClock(),
 		CertLife:          m.cfg.CertificateLife,
