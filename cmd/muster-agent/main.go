@@ -8,13 +8,13 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"runtime/debug"
 
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/once"
 	"github.com/muster-hq/muster/agent/plugin"
 	"github.com/muster-hq/muster/agent/resource/playbooks"
 	"github.com/muster-hq/muster/agent/session"
+	"github.com/muster-hq/muster/internal/buildinfo"
 )
 
 // version is set by the build: -ldflags "-X main.version=1.2.3".
@@ -164,22 +164,5 @@ func exitCode(err error, stderr io.Writer) int {
 	}
 }
 
-// versionText returns the version set by the build, or the commit that it was built from.
-func versionText() string {
-	if version != "" {
-		return version
-	}
-
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return "unknown"
-	}
-
-	for _, s := range info.Settings {
-		if s.Key == "vcs.revision" && len(s.Value) >= 12 {
-			return "devel-" + s.Value[:12]
-		}
-	}
-
-	return "devel"
-}
+// versionText returns the agent's version.
+func versionText() string { return buildinfo.Version(version) }

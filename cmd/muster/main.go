@@ -15,10 +15,11 @@ import (
 	"github.com/muster-hq/muster/api/views/worker"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli"
 	"github.com/muster-hq/muster/cmd/muster/internal/serve"
+	"github.com/muster-hq/muster/internal/buildinfo"
 )
 
 // version is set when the program is built.
-var version = "dev"
+var version string
 
 func main() {
 	if len(os.Args) == 2 && os.Args[1] == views.WorkerArgument {
@@ -44,6 +45,8 @@ func execute(ctx context.Context, args []string, stdin io.Reader, stdout, stderr
 
 // rootCommand returns the command tree for a command line. Without one, the tree is complete.
 func rootCommand(getenv func(string) string, args ...string) *cobra.Command {
+	version := buildinfo.Version(version)
+
 	dev := serve.DevCommand(version)
 	dev.GroupID = "Get started"
 
