@@ -3,7 +3,7 @@ name: CI
 
 on:
   push:
-    branches: [main]
+    branches: [main, "release-*"]
   pull_request:
 
 permissions:
@@ -37,8 +37,9 @@ jobs:
             ~/go/pkg/mod
             ~/.cache/go-build
             ~/.cache/golangci-lint
+            ~/.cache/muster-actionlint
             ~/.cache/muster-golangci-lint
-          key: ${{ matrix.target }}-${{ hashFiles('**/go.sum', 'scripts/golangci-lint') }}
+          key: ${{ matrix.target }}-${{ hashFiles('**/go.sum', 'scripts/*lint') }}
           restore-keys: ${{ matrix.target }}-
       - run: make ${{ matrix.target }}
 
