@@ -3,7 +3,7 @@ SHELL       := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
 .DEFAULT_GOAL := help
 
-VERSION  ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
+VERSION  ?= $(shell git describe --tags --match 'v[0-9]*' --always --dirty 2>/dev/null || echo dev)
 LDFLAGS  := -s -w -X main.version=$(VERSION)
 GOBUILD  := GOGC=300 go build -ldflags '$(LDFLAGS)'
 FUZZTIME ?= 10s
@@ -36,7 +36,7 @@ packages: ## build deb and rpm packages for amd64 and arm64 in dist/; SERVER_ARC
 
 .PHONY: release
 TARGETS ?= linux_amd64 linux_arm64 darwin_arm64 windows_amd64
-release: ## build a release in dist/ and sign it with the SSH key file RELEASE_KEY; see RELEASING.md
+release: ## build a release in dist/ and sign it with the key files RELEASE_KEY and APT_KEY; see RELEASING.md
 	@scripts/release '$(VERSION)' $(TARGETS)
 
 .PHONY: image up down
@@ -57,7 +57,7 @@ down: ## remove the containers that make up started; DATA=delete also deletes th
 setup: ## install what check and the lab tests need, after asking (needs root on Debian; elsewhere, names what is missing)
 	@scripts/setup-lab
 
-check: ## check formatting, lint, shell scripts, the web interface's types, go.mod and generated files
+check: ## check formatting, lint, shell scripts, workflows, the web interface's types, go.mod and generated files
 	@scripts/check
 
 # test/gotest/parts.go lists the tests of the next five targets, and the programs that each of them installs.

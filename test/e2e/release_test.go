@@ -31,7 +31,8 @@ func TestReleaseIsReproducibleAndSigned(t *testing.T) {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), "bash", "-e", "-o", "pipefail", "-c", script)
 		cmd.Dir = dir
-		cmd.Env = append(os.Environ(), "ROOT="+root, "TARGETS="+targets, "RELEASE_KEY="+filepath.Join(dir, "key"))
+		cmd.Env = append(os.Environ(), "ROOT="+root, "TARGETS="+targets, "RELEASE_KEY="+filepath.Join(dir, "key"),
+			"APT_KEY="+filepath.Join(dir, "apt-key"))
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", script, err, out)
@@ -41,12 +42,20 @@ func TestReleaseIsReproducibleAndSigned(t *testing.T) {
 	}
 
 	sh(`ssh-keygen -q -t ed25519 -N '' -f key; git clone -q "$ROOT" first; umask 077; git clone -q first second`)
+	sh(`export GNUPGHOME=$(mktemp -d); trap 'gpgconf --kill gpg-agent; rm -rf "$GNUPGHOME"' EXIT
+gpg --batch --passphrase '' --quick-generate-key Test ed25519 sign never
+gpg --armor --export-secret-keys >apt-key; gpg --export >apt-key.gpg`)
 	sh(`make -C first release VERSION=v1.2.0-rc.1 &
 find second -name .git -prune -o -exec touch -d yesterday {} +
 umask 077; TZ=Asia/Tokyo make -C second release VERSION=v1.2.0-rc.1; wait $!`)
 	sh("diff first/dist/SHA256SUMS second/dist/SHA256SUMS")
 	t.Logf("both runs give\n%s", sh("cat first/dist/SHA256SUMS"))
 	sh(`cd first/dist; diff <(find . -maxdepth 1 -type f ! -name 'SHA256SUMS*' -printf '%f\n' | sort) <(cut -c67- SHA256SUMS | sort)`)
+
+	// The index must name the release's own files, because GitHub serves them to apt.
+	sh(`diff -r --exclude InRelease first/dist/apt second/dist/apt
+cd first/dist; gpgv --keyring "$APT_KEY.gpg" apt/apt-1.2-rc/InRelease
+diff <(sed -n 's|^Filename: v1.2.0-rc.1/||p' apt/apt-1.2-rc/Packages | sort) <(ls *.deb | sort)`)
 
 	_, verify, _ := strings.Cut(sh("cat first/RELEASING.md"), "```sh\nssh-keygen -Y verify")
 	verify, _, _ = strings.Cut("ssh-keygen -Y verify"+verify, "\n```")

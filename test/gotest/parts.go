@@ -89,6 +89,7 @@ func ciParts() []part {
 				lab("./test/machine", "TestUnhealthyImageIsRolledBack"),                   // Podman
 				lab("./test/provisioning", "TestContainerBecomesReadyFollowsPower*"),      // libvirt
 				lab("./test/web", "TestGuideLeadsToRepairedDriftWithOne*", "TestModules"), // a browser
+				lab("./deploy", "TestApt*"),                                               // apt and GnuPG
 				lab("./dispatch/bus", "TestRabbitMQ"),                                     // RabbitMQ
 				load("./test/torture", "TestBriefTorture"),                                // frozen disks, partitions and HAProxy
 			},
@@ -210,7 +211,7 @@ func fullParts() []part {
 		{
 			name:    "release",
 			summary: "two builds of a release, which must be identical",
-			setup:   []string{"git jq openssh-client", "--conda release"},
+			setup:   []string{"git jq openssh-client apt-utils gpg gpg-agent gpgv", "--conda release"},
 			tests:   []selector{lab("./test/e2e", "TestRelease*")},
 		},
 		{
