@@ -162,7 +162,7 @@ func TestChartRendersOptionalParts(t *testing.T) {
 		chartPod + "volumes 2 name":                                            "ca",
 		chartContainer + "volumeMounts 3 mountPath":                            "/ca",
 		chartContainer + "env 3 name":                                          "TZ",
-		chartContainer + "image":                                               "muster:1.2.0",
+		chartContainer + "image":                                               "ghcr.io/muster-hq/muster:1.2.0",
 	})
 }
 

@@ -13,7 +13,7 @@ settings:
 replicas: 3
 
 image:
-  repository: muster
+  repository: ghcr.io/muster-hq/muster
   tag: ""  # default: the version of the chart's release
   pullPolicy: IfNotPresent
 imagePullSecrets: []
