@@ -20,6 +20,9 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with: {fetch-depth: 0} # apply looks for the last applied commit
+      - uses: actions/setup-go@v5
+        with: {go-version: "1.26", cache: false}
+      - run: go install github.com/muster-hq/muster/cmd/muster@v0.1.0 # your cluster's version
       - run: muster validate .
       - name: Log in
         env: {KEY: "${{ secrets.MUSTER_KEY }}"}
