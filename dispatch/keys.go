@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -184,7 +183,7 @@ func (k reportedKeys) isUpToDate(a *model.Agent, orgKey *model.OrgKey, ca model.
 	trusted := model.OrgPublicKeys(k.Organization)
 	orgKeysCurrent := trusted.Equal(orgKey.Public) && trusted.Equal(a.OrgKeys)
 	sealingKeyCurrent := bytes.Equal(k.Sealing.Public, a.SealingKey) && !k.Unconfirmed
-	signingKeyCurrent := bytes.Equal(k.signing, a.PublicKey) && !agents.KeyIsDue(orgKey, a, time.Now())
+	signingKeyCurrent := bytes.Equal(k.signing, a.PublicKey) && !agents.KeyIsDue(orgKey, a)
 	caCurrent := a.CA == knownPin(ca, k.CA) && !slices.Contains(ca.Replaced, k.CA)
 	return orgKeysCurrent && sealingKeyCurrent && signingKeyCurrent && caCurrent
 }
@@ -220,7 +219,7 @@ func (d *Dispatcher) confirmKeys(ctx context.Context, l *link, from *model.Agent
 	}
 
 	response := wire.KeyAnswer{SealingKey: wire.SealingKey{Public: agent.SealingKey, Serial: agent.SealingSerial}}
-	if org, ok := state.Get[model.OrgKey](view, agent.OrgID); ok && agents.KeyIsDue(org, agent, time.Now()) {
+	if org, ok := state.Get[model.OrgKey](view, agent.OrgID); ok && agents.KeyIsDue(org, agent) {
 		// Naming the key to replace makes a replay of this message harmless.
 		response.Replace = agent.PublicKey
 	}

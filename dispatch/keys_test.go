@@ -167,7 +167,7 @@ func (m *machine) replacesKeyAfter(cause func(tx *state.Tx) error) {
 	poll.Until(m.r.t, "a new signing key", func() bool { return !bytes.Equal(m.recordedKey(), old) })
 }
 
-func TestAgentReplacesItsKeyOnRequestAndByAgeAndReturnsAfterRestore(t *testing.T) {
+func TestAgentReplacesItsKeyOnlyOnRequestAndReturnsAfterRestore(t *testing.T) {
 	t.Parallel()
 	r, m := newRestoreRig(t)
 	m.stop()
@@ -179,11 +179,10 @@ func TestAgentReplacesItsKeyOnRequestAndByAgeAndReturnsAfterRestore(t *testing.T
 		t.Errorf("%d agents have old keys", n)
 	}
 
-	m.replacesKeyAfter(func(tx *state.Tx) error {
-		row, _ := state.Edit[model.Agent](tx, m.id)
-		row.KeyReplaced = tx.Now().Add(-agents.AgentKeyLife)
-		return state.Put(tx, row)
-	})
+	m.replacesKeyAfter(func(tx *state.Tx) error { return agents.RotateAgentKeys(tx, r.org) })
+	if agents.KeyIsDue(&model.OrgKey{}, &model.Agent{Enrolled: time.Now().AddDate(0, 0, -400)}) {
+		t.Error("an old key must be replaced, which locks out the backups of its machine")
+	}
 
 	m.waitDone(m.queue("before"))
 	last := m.recordedKey()

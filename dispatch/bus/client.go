@@ -243,7 +243,8 @@ func (c *Conn) handleFailure(ctx context.Context, cause error, pause *backoff) e
 	log := c.log
 	if IsRefused(cause) {
 		log = log.With("hint", "the broker does not know this agent or token (yet), or this machine's clock is wrong by "+
-			"hours; if its host was retired or forgotten, configure the agent with a new enrollment token")
+			"hours; if its host was retired or forgotten, configure the agent with a new enrollment token; "+
+			"if its disk was restored from before a key rotation, run muster agent reenroll")
 		if c.cfg.Refused != nil {
 			if err := c.cfg.Refused(ctx); err != nil {
 				return err

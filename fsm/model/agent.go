@@ -22,8 +22,7 @@ type Agent struct {
 	SealingSerial uint64        `json:"sealingSerial,omitempty"` // rises with each new SealingKey
 	OrgKeys       OrgPublicKeys `json:"orgKeys"`                 // organization keys that the agent last reported trusting
 
-	KeyReplaced time.Time `json:"keyReplaced,omitzero"` // when PublicKey last changed
-	KeyRound    uint64    `json:"keyRound,omitempty"`   // OrgKey.AgentRound when PublicKey was recorded
+	KeyRound uint64 `json:"keyRound,omitempty"` // OrgKey.AgentRound when PublicKey was recorded
 	// CA is the fingerprint of the CA that the agent pins. It is recorded only after the CA has been rotated.
 	CA string `json:"ca,omitempty"`
 }

@@ -2,7 +2,6 @@ package agents
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/ecdh"
 	"crypto/ed25519"
@@ -12,7 +11,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
@@ -243,9 +241,6 @@ func RecordKeys(tx *state.Tx, agentID string, trusted model.OrgPublicKeys, seali
 	return state.Put(tx, a)
 }
 
-// AgentKeyLife is how long an agent uses a signing key.
-const AgentKeyLife = 365 * 24 * time.Hour
-
 // RotateAgentKeys asks each agent of an organization to replace its own keys, at its next heartbeat. It can return a
 // NotFound error.
 func RotateAgentKeys(tx *state.Tx, orgID string) error {
@@ -258,11 +253,9 @@ func RotateAgentKeys(tx *state.Tx, orgID string) error {
 	return state.Put(tx, row)
 }
 
-// KeyIsDue reports whether an agent must replace its signing key: that was requested, or the key is older than
-// AgentKeyLife.
-func KeyIsDue(org *model.OrgKey, a *model.Agent, now time.Time) bool {
-	return a.KeyRound < org.AgentRound || now.Sub(cmp.Or(a.KeyReplaced, a.Enrolled, now)) >= AgentKeyLife
-}
+// KeyIsDue reports whether an agent was asked to replace its signing key. Age is no reason, because a new key locks
+// out every earlier backup of the machine's disk.
+func KeyIsDue(org *model.OrgKey, a *model.Agent) bool { return a.KeyRound < org.AgentRound }
 
 // RecordAgentKey replaces an agent's public signing key from with next. The caller must have verified that next is its
 // successor. It does nothing if the agent was deleted or has another key by now.
@@ -273,7 +266,6 @@ func RecordAgentKey(tx *state.Tx, agentID string, from, next []byte) error {
 	}
 
 	a.PublicKey = next
-	a.KeyReplaced = tx.Now()
 	if org, ok := state.Get[model.OrgKey](tx, a.OrgID); ok {
 		a.KeyRound = org.AgentRound
 	}

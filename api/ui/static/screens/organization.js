@@ -65,7 +65,7 @@ function EncryptionKey({ org }) {
       title="Keys of agents"
       action=${key?.id && !key.rotating && { label: "Rotate all keys", run: runForAgents }}
     >
-      Each agent replaces its signing key once a year, and its key for decryption every 30 days.
+      Each agent replaces its signing key on request, and its key for decryption every 30 days.
     <//>
   `;
 }

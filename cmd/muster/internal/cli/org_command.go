@@ -100,8 +100,8 @@ func rotateKeysCommand() command {
 Stored data is re-encrypted in the background. Connected agents receive the new keys within seconds,
 and other agents when they reconnect. Enrollment tokens stay valid.
 
-With --agents, each agent also replaces its own keys, which it otherwise does once a year. If you
-later restore a machine from an older copy of its disk, run muster agent reenroll for it.
+With --agents, each agent also replaces its own keys. If you later restore a machine from an older
+copy of its disk, run muster agent reenroll for it.
 
 If keys were stolen, run muster cluster key rotate first, because signing keys are derived from the
 cluster key. Someone who has the old signing key can still deceive agents that have the old keys, so
