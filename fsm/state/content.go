@@ -546,7 +546,7 @@ func putRaw(tx *Tx, table, key string, value []byte) error { return putFor(tx, "
 
 // putFor is like putRaw, but encrypts the row with the key of a domain, unless the domain is "".
 func putFor(tx *Tx, domain, table, key string, value []byte) error {
-	if err := tx.put(&record{table: table, key: key, value: value}, "", "", nil); err != nil {
+	if err := tx.put(&record{table: table, key: key, value: value}, "", ""); err != nil {
 		return err
 	}
 

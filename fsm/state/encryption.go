@@ -126,7 +126,7 @@ func putJSON(tx *Tx, table, key string, row any, ranges []string) error {
 		return fmt.Errorf("write row %s %s as JSON: %w", table, key, err)
 	}
 
-	return tx.put(&record{table: table, key: key, ranges: ranges, value: value}, "", "", nil)
+	return tx.put(&record{table: table, key: key, ranges: ranges, value: value}, "", "")
 }
 
 // DataKeysOf returns the keys of a domain, or false if it has none yet.

@@ -69,7 +69,7 @@ func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {
 		isClusterRow := o.IsClusterRow
 		if pub.schema > current.schema {
 			return nil, model.Errorf(model.Conflict, "the restored state has schema %d, but the cluster has schema %d: "+
-				"update all members, wait until `muster cluster status` shows the new schema, then restore again",
+				"upgrade all nodes, run muster cluster finalize, and restore again",
 				pub.schema, current.schema)
 		}
 

@@ -82,35 +82,6 @@ func TestChangeKeysNeverChange(t *testing.T) {
 	}
 }
 
-func TestKeepUnknownFields(t *testing.T) {
-	type embedded struct {
-		In string `json:"in"`
-	}
-	type row struct {
-		embedded
-		A      int `json:"a,omitempty"`
-		Plain  int
-		Hidden int `json:"-"`
-	}
-
-	for _, c := range []struct{ old, value, want string }{
-		{`{"a":1}`, `{}`, `{}`},
-		{`{"x":1.50}`, `{}`, `{"x":1.50}`},
-		{`{"x":{"y":[1, 2]},"a":3,"Plain":4,"in":"i","b":null}`, `{"a":2}`, `{"a":2,"x":{"y":[1, 2]},"b":null}`},
-		{`{"big":12345678901234567890}`, `{"a":1}`, `{"a":1,"big":12345678901234567890}`},
-		{`{"q\"":1}`, `{"a":1}`, `{"a":1,"q\"":1}`},
-	} {
-		got, err := keepUnknownFields([]byte(c.old), []byte(c.value), jsonFields(&row{}))
-		if err != nil || string(got) != c.want {
-			t.Errorf("carry(%s, %s) = %s, %v; want %s", c.old, c.value, got, err, c.want)
-		}
-	}
-
-	if _, err := keepUnknownFields([]byte(`[1]`), []byte(`{}`), jsonFields(&row{})); err == nil {
-		t.Error("a stored row that is not an object was accepted")
-	}
-}
-
 func FuzzDecodeHead(f *testing.F) {
 	f.Add(contentHead{size: 5, chunks: 1, nonce: "n"}.encode())
 	f.Add(contentHead{size: 2, nonce: "n", digest: Digest([]byte("ab")), packed: "\x00ab"}.encode())

@@ -222,7 +222,7 @@ func putCompressed(tx *Tx, rec *record, c *chunk) error {
 		key:    rec.key,
 		ranges: ranges,
 		value:  c.encode(logZstd, tx.store().enc.EncodeAll(c.body, nil)),
-	}, "", "", nil)
+	}, "", "")
 }
 
 // chunksBefore returns the keys of a log's chunks whose records all have a number below end.

@@ -175,12 +175,11 @@ func VersionOf[T any, P rowPtr[T]](r Reader, key string) (Version, bool) {
 }
 
 // Put creates or replaces a row within the transaction. It validates and encodes the row immediately, so later changes
-// to *row have no effect. Top-level fields of the stored row that T does not have are preserved, because a newer
-// version of Muster may have written them.
+// to *row have no effect.
 //
 // Put returns errors from the table's Validate function unchanged. It returns model.Invalid if a key or range name is
-// invalid, model.NotFound if the parent row does not exist, and model.Internal if T is not the table's type or cannot
-// be encoded as JSON.
+// invalid, model.NotFound if the parent row does not exist, model.Conflict if the row sets a field that is newer than
+// the cluster's schema, and model.Internal if T is not the table's type or cannot be encoded as JSON.
 func Put[T any, P rowPtr[T]](tx *Tx, row *T) error {
 	p := P(row)
 	table := p.Table()
@@ -194,6 +193,10 @@ func Put[T any, P rowPtr[T]](tx *Tx, row *T) error {
 		if err := def.check(row); err != nil {
 			return err
 		}
+	}
+
+	if err := tx.checkFields(row); err != nil {
+		return err
 	}
 
 	// A table with large rows moves parts of them into contents, and stores the remainder.
@@ -211,7 +214,7 @@ func Put[T any, P rowPtr[T]](tx *Tx, row *T) error {
 
 	parentTable, parentKey := p.Parent()
 	rec := &record{table: table, key: key, ranges: cleanRanges(p.Ranges()), value: value}
-	if err := tx.put(rec, parentTable, parentKey, def.fields); err != nil {
+	if err := tx.put(rec, parentTable, parentKey); err != nil {
 		return err
 	}
 

@@ -7,9 +7,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// A schema is a version of the format of commits and snapshots, and of the meaning of rows. A cluster starts with the
-// first schema, and raises it once all members know a later one. It never lowers it. Use what a later schema adds only
-// if SchemaOf returns that schema.
+// A schema is a version of the format of commits and snapshots, and of the meaning of rows. An operator raises a
+// cluster's schema once all members know a later one. It is never lowered. Use what a later schema adds only if
+// SchemaOf returns that schema, and mark new fields with sinceTag.
 const firstSchema uint32 = 1
 
 // The cluster's schema is stored in a row. The row's format must never change: the schema as a uvarint, then the length

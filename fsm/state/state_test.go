@@ -289,30 +289,6 @@ type envAhead struct {
 	Extra map[string]int `json:"extra"`
 }
 
-func TestEditKeepsUnknownFields(t *testing.T) {
-	db := newDB(t)
-	putAhead(t, db, &envAhead{env: env{ID: "e", Note: "old"}, Extra: map[string]int{"x": 1}})
-	update(t, db, func(tx *state.Tx) error {
-		e, _ := state.Edit[env](tx, "e")
-		e.Note = "" // a known field that is left out must not come back
-		return state.Put(tx, e)
-	})
-
-	got, ok := state.Get[envAhead](db.Local(), "e")
-	if !ok || got.Extra["x"] != 1 || got.Note != "" {
-		t.Errorf("got %+v", got)
-	}
-
-	update(t, db, func(tx *state.Tx) error {
-		state.Delete[env](tx, "e")
-		return state.Put(tx, &env{ID: "e"})
-	})
-
-	if got, _ := state.Get[envAhead](db.Local(), "e"); got.Extra != nil {
-		t.Errorf("a new row of the same key has fields of the old: %+v", got)
-	}
-}
-
 // Table is defined again because it must work on a nil receiver, and the method of an embedded struct does not.
 func (*envAhead) Table() string { return "envs" }
 

@@ -60,7 +60,6 @@ type TableDef struct {
 	row       reflect.Type // *T
 	secret    bool
 	unmetered bool
-	fields    map[string]bool
 	check     func(row any) error
 	event     func(r Reader, row any) (org, object string, ok bool)
 	note      func(r Reader, row any) string
@@ -86,7 +85,6 @@ func Define[T any, P rowPtr[T]](o TableOptions[T]) TableDef {
 		row:       reflect.TypeFor[*T](),
 		secret:    o.Secret,
 		unmetered: o.Unmetered,
-		fields:    jsonFields(new(T)),
 		audit:     o.Audit,
 		masked:    redact.Fields(reflect.TypeFor[T]()),
 		kind:      o.Kind,

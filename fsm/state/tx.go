@@ -108,9 +108,8 @@ func (tx *Tx) SetActor(name string) { tx.opts.Actor = name }
 func (tx *Tx) Actor() string { return tx.opts.Actor }
 
 // put adds rec, whose value is in plaintext, to the transaction's writes. If parentTable is not empty, the parent row
-// must exist, and the commit conflicts with its deletion. If known is not nil, it lists the JSON fields of the row's
-// type, and all other top-level fields are carried over from the previous value.
-func (tx *Tx) put(rec *record, parentTable, parentKey string, known map[string]bool) error {
+// must exist, and the commit conflicts with its deletion.
+func (tx *Tx) put(rec *record, parentTable, parentKey string) error {
 	if err := checkNames(rec.table, rec.key, rec.ranges); err != nil {
 		return err
 	}
@@ -120,25 +119,8 @@ func (tx *Tx) put(rec *record, parentTable, parentKey string, known map[string]b
 			parentTable, parentKey, rec.table, rec.key)
 	}
 
-	// p.old is the stored row. p.rec is its current value in this transaction, which may have written it already.
-	// Only a stored row can have fields from a newer version.
-	p := tx.pending(rec.table, rec.key)
-	previous := p.rec
-	if p.old != nil && previous != nil && known != nil {
-		old, err := openValue(tx, previous)
-		if err != nil {
-			return unreadable(err)
-		}
-
-		value, err := keepUnknownFields(old, rec.value, known)
-		if err != nil {
-			return fmt.Errorf("put %s %q: %w", rec.table, rec.key, err)
-		}
-
-		rec.value = value
-	}
-
 	// The row keeps its stored version until the commit is applied.
+	p := tx.pending(rec.table, rec.key)
 	if p.old != nil {
 		rec.version = p.old.version
 	}

@@ -1,0 +1,61 @@
+package state
+
+import (
+	"cmp"
+	"reflect"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// sinceTag is the struct tag with the schema that introduced a field, as in `since:"2"`. Fields of the first schema
+// have none.
+const sinceTag = "since"
+
+// checkFields returns a Conflict error if a row sets a field that is newer than the cluster's schema. An older node
+// would not obey that field, and would erase it with its next edit.
+func (tx *Tx) checkFields(row any) error {
+	// The schema only rises, so a concurrent change of it needs no conflict.
+	schema := tx.base.pub.schema
+	if schema >= tx.store().maxSchema {
+		return nil
+	}
+
+	if name := newerField(reflect.ValueOf(row), int(schema)); name != "" {
+		return model.Errorf(model.Conflict, "%s is not available until the cluster's upgrade is complete: "+
+			"a cluster administrator must upgrade all nodes, and then run muster cluster finalize", name)
+	}
+
+	return nil
+}
+
+// newerField returns the JSON name of a field anywhere in v that is set and is newer than schema, or "".
+func newerField(v reflect.Value, schema int) (name string) {
+	switch v.Kind() {
+	case reflect.Pointer, reflect.Interface:
+		return newerField(v.Elem(), schema)
+	case reflect.Slice, reflect.Array, reflect.Map:
+		if v.Type().Elem().Kind() == reflect.Uint8 { // raw JSON can be long
+			return ""
+		}
+
+		for _, element := range v.Seq2() {
+			name = cmp.Or(name, newerField(element, schema))
+		}
+	case reflect.Struct:
+		for field, value := range v.Fields() {
+			since, _ := strconv.Atoi(field.Tag.Get(sinceTag)) // 0 without the tag
+			if since > schema && !value.IsZero() {
+				name, _, _ = strings.Cut(field.Tag.Get("json"), ",")
+				return cmp.Or(name, field.Name)
+			}
+
+			if field.IsExported() || field.Anonymous {
+				name = cmp.Or(name, newerField(value, schema))
+			}
+		}
+	}
+
+	return name
+}
