@@ -63,6 +63,9 @@ func clusterEndpoints() map[string]endpoint {
 		"cluster.time.reset": admin(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			return done{true}, cl.ResetTime(c.req.Context())
 		}),
+		"cluster.finalize": admin(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
+			return cl.Finalize(c.req.Context())
+		}),
 		// The audit record is written first, because this node cannot write after it has left.
 		"cluster.leave": admin(noBody, noSecrets, auditsItself, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			if err := auditSeparately(c.req.Context(), c); err != nil {

@@ -303,6 +303,11 @@ func (c *cluster) Transfer(_ context.Context, to string) error {
 	return nil
 }
 
+func (c *cluster) Finalize(context.Context) (spec.FinalizedUpgrade, error) {
+	c.asked = append(c.asked, "finalize")
+	return spec.FinalizedUpgrade{Schema: 2}, nil
+}
+
 func (c *cluster) RotateClusterKey(context.Context) error {
 	c.asked = append(c.asked, "rotate key")
 	return nil
@@ -355,6 +360,7 @@ func TestClusterIsForAdministrators(t *testing.T) {
 		{Name: "cluster.rotate"},
 		{Name: "cluster.key.rotate"},
 		{Name: "cluster.time.reset"},
+		{Name: "cluster.finalize"},
 		{Name: "cluster.join", Body: map[string]any{"address": "a", "token": "t"}},
 	} {
 		if err := eve.Call(t.Context(), op, nil); model.CodeOf(err) != model.Forbidden {
@@ -378,6 +384,7 @@ func TestClusterIsForAdministrators(t *testing.T) {
 	s.call(s.admin, client.Op{Name: "cluster.key.rotate"}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.key.rotate", Query: url.Values{"ca": {"true"}}}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.time.reset"}, nil)
+	s.call(s.admin, client.Op{Name: "cluster.finalize"}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.leave"}, nil)
 	s.call(s.admin,
 		client.Op{Name: "cluster.remove", Params: map[string]string{"name": "n2"}, Query: url.Values{"force": {"true"}}}, nil)
@@ -385,7 +392,7 @@ func TestClusterIsForAdministrators(t *testing.T) {
 		client.Op{Name: "cluster.join", Body: map[string]any{"address": "a:1", "token": "t"}}, nil)
 	if model.CodeOf(err) != model.Conflict || status.Leader != "n1" ||
 		strings.Join(c.asked, "; ") != "token 5m0s 1; token 1h0m0s 0; revoke abc; transfer n2; rotate; rotate key; "+
-			"rotate CA; reset time; leave false; remove n2 true; join a:1 t" {
+			"rotate CA; reset time; finalize; leave false; remove n2 true; join a:1 t" {
 		t.Errorf("status %+v, asked %q, join: %v", status, c.asked, err)
 	}
 }

@@ -58,6 +58,9 @@ type Cluster interface {
 	// ResetTime sets the cluster's time back to the clocks of the nodes. It returns Conflict if it is not ahead, or the
 	// clocks disagree.
 	ResetTime(ctx context.Context) error
+	// Finalize ends an upgrade: it saves a backup on each node, and raises the schema. It returns Conflict if a node is
+	// unhealthy or older than another.
+	Finalize(ctx context.Context) (spec.FinalizedUpgrade, error)
 	// Leave removes this node from its cluster. Unless force is true, it returns Conflict if that would leave no majority
 	// of live voters.
 	Leave(ctx context.Context, force bool) error

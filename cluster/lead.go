@@ -306,7 +306,7 @@ func (n *Node) runDuties(ctx context.Context, lead *Lead) {
 	}
 
 	rotator := n.KeyRotator()
-	start(NamedDuty{"members", n.reconcile}, NamedDuty{"schema", n.raiseSchema}, NamedDuty{"autopilot", n.runAutopilot},
+	start(NamedDuty{"members", n.reconcile}, NamedDuty{"autopilot", n.runAutopilot},
 		NamedDuty{"cluster keys", rotator.rotateKeys}, NamedDuty{"sealing", rotator.sealRows},
 		NamedDuty{"links", n.watchOwnLinks}, NamedDuty{"bandwidth", n.watchBandwidth},
 		NamedDuty{"disk speed", n.watchDiskSpeed})

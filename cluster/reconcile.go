@@ -195,7 +195,7 @@ func (n *Node) addServer(ctx context.Context, m Member, s *raft.Server) (finishe
 }
 
 // storeSecrets is the duty that initializes a new cluster's state with the first gossip key, the fingerprint of the
-// nodes' CA, and the cluster's ID and bus CA. It leaves existing rows alone.
+// nodes' CA, the newest schema, and the cluster's ID and bus CA. It leaves existing rows alone.
 func (n *Node) storeSecrets(ctx context.Context, lead *Lead) error {
 	gossipKey, err := n.gossipKey()
 	if err != nil {
@@ -203,7 +203,17 @@ func (n *Node) storeSecrets(ctx context.Context, lead *Lead) error {
 	}
 
 	return lead.Update(ctx, func(tx *state.Tx) error {
-		if _, ok := state.Get[gossipRing](tx, gossipRingKey); !ok {
+		_, hasGossipKey := state.Get[gossipRing](tx, gossipRingKey)
+		_, hasID := state.Get[site](tx, siteKey)
+
+		// Only a new cluster lacks both. A restore or a recovery must not end an upgrade.
+		if !hasGossipKey && !hasID {
+			if err := state.RaiseSchema(tx, uint32(n.cfg.Schema)); err != nil {
+				return err
+			}
+		}
+
+		if !hasGossipKey {
 			if err := state.Put(tx, &gossipRing{Keys: [][]byte{gossipKey}, Since: tx.Now()}); err != nil {
 				return err
 			}

@@ -10,20 +10,46 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// raiseSchema is a duty that raises the cluster's schema to the highest one that all members support.
-func (n *Node) raiseSchema(ctx context.Context, lead *Lead) error {
-	return n.watch(ctx, func(v *state.View) (time.Duration, error) {
-		if common := n.commonSchema(v); common > state.SchemaOf(v) {
-			if err := lead.Update(ctx, func(tx *state.Tx) error {
-				return state.RaiseSchema(tx, n.commonSchema(tx))
-			}); err != nil {
-				return 0, fmt.Errorf("raising the schema to %d: %w", common, err)
-			}
+// Finalize ends an upgrade by raising the cluster's schema to the one that all members support. After that, older
+// software can't be a member. It calls backUp first, unless the schema is already that high, and returns the schema.
+// The error is Conflict if a member is unhealthy or older than another.
+func (n *Node) Finalize(ctx context.Context, backUp func() error) (schema int, err error) {
+	status, err := n.Status(ctx)
+	if err != nil {
+		return 0, err
+	}
 
-			n.log.Info("the schema was raised, since all members support it", "schema", common)
+	// A member's row isn't enough, because a stopped node may be about to start with an older version.
+	schema = n.cfg.Schema
+	for _, m := range status.Members {
+		schema = max(schema, m.Schema)
+	}
+
+	for _, m := range status.Members {
+		if !m.Healthy {
+			return 0, model.Errorf(model.Conflict, "the node %s is not healthy (%s): repair or remove it first",
+				m.Name, m.Error)
 		}
 
-		return n.cfg.Timing.Reconcile, nil
+		if m.Schema < schema {
+			return 0, model.Errorf(model.Conflict, "the node %s still runs version %s: upgrade it first", m.Name, m.Version)
+		}
+	}
+
+	if status.Schema >= schema {
+		return schema, nil
+	}
+
+	if err := backUp(); err != nil {
+		return 0, err
+	}
+
+	return schema, n.Update(ctx, func(tx *state.Tx) error {
+		if n.commonSchema(tx) < uint32(schema) {
+			return model.Errorf(model.Conflict, "a node has just joined or restarted: see muster cluster status, and try again")
+		}
+
+		return state.RaiseSchema(tx, uint32(schema))
 	})
 }
 

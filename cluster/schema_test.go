@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -16,8 +17,13 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// Three nodes are upgraded one at a time. A downgrade is refused.
-func TestSchemaIsRaisedWhenAllMembersSupportIt(t *testing.T) {
+func TestNewClusterStartsWithTheNewestSchema(t *testing.T) {
+	t.Parallel()
+	c := clustertest.New(t, 1, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Schema = 7 }))
+	poll.Until(t, "the schema", func() bool { return state.SchemaOf(c.Node(0).Local()) == 7 })
+}
+
+func TestNodesCanBeDowngradedUntilTheUpgradeIsFinalized(t *testing.T) {
 	t.Parallel()
 	var known [3]atomic.Int64
 	for i := range known {
@@ -33,23 +39,47 @@ func TestSchemaIsRaisedWhenAllMembersSupportIt(t *testing.T) {
 	}))
 
 	const next = int(state.Schema) + 1
-	for i := range 3 {
-		if s, err := c.Leader().Status(t.Context()); err != nil || s.Schema != int(state.Schema) {
-			t.Fatalf("the schema with %d of 3 upgraded: %+v, %v", i, s, err)
-		}
-
+	restartWith := func(i, schema int) {
 		c.Kill(i)
-		known[i].Store(int64(next))
+		known[i].Store(int64(schema))
 		c.Restart(i)
-		poll.Until(t, "its row to say so", func() bool {
-			m := c.Leader().Members()[i]
-			return m.Schema == next && m.Version == "2.0.0"
-		})
-
-		if err := c.Node(i).Update(t.Context(), put("x", i)); err != nil {
-			t.Fatal(err)
-		}
+		poll.Until(t, "its row to say so", func() bool { return c.Leader().Members()[i].Schema == schema })
+		must(t, c.Node(i).Update(t.Context(), put("x", i)))
 	}
+
+	// A node can be unhealthy for a moment after its restart.
+	expectRefusal := func(i int, backupErr error, want string) {
+		poll.Until(t, want, func() bool {
+			_, err := c.Node(i).Finalize(t.Context(), func() error { return backupErr })
+			if err == nil {
+				t.Fatalf("the upgrade was finalized, want %q", want)
+			}
+
+			return strings.Contains(err.Error(), want)
+		})
+	}
+
+	for i := range 3 {
+		restartWith(i, next)
+	}
+
+	restartWith(2, next-1)
+	expectRefusal(0, nil, "node-2 still runs version 1.0.0")
+	expectRefusal(2, nil, "node-2 still runs version 1.0.0")
+
+	restartWith(2, next)
+	c.Kill(2)
+	expectRefusal(0, nil, "node-2 is not healthy")
+	c.Restart(2)
+	expectRefusal(0, errors.New("the disk is full"), "the disk is full")
+	if schema := state.SchemaOf(c.Leader().Local()); schema != state.Schema {
+		t.Fatalf("the schema is already %d", schema)
+	}
+
+	poll.Until(t, "the upgrade to be finalized", func() bool {
+		schema, err := c.Node(c.FollowerIndex()).Finalize(t.Context(), func() error { return nil })
+		return err == nil && schema == next
+	})
 
 	for _, n := range c.Nodes() {
 		poll.Until(t, "the raised schema on "+n.Name(), func() bool { return state.SchemaOf(n.Local()) == uint32(next) })

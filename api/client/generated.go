@@ -4866,6 +4866,13 @@ func (c *Client) RotateGossipKey(ctx context.Context, opts ...Option) error {
 	return c.request("cluster.rotate", "", opts).run(ctx)
 }
 
+// FinalizeUpgrade saves a backup on each node, and enables the features of the version that all nodes run.
+//
+//	POST /cluster/schema
+func (c *Client) FinalizeUpgrade(ctx context.Context, opts ...Option) (spec.FinalizedUpgrade, error) {
+	return result[spec.FinalizedUpgrade](ctx, c.request("cluster.finalize", "", opts))
+}
+
 // ResetClusterTime sets the cluster's time back to the clocks of the nodes, in a new epoch.
 //
 //	POST /cluster/time

@@ -18,6 +18,8 @@ type ClusterStatus struct {
 	// TimeAhead is how far the cluster's time is ahead of the nodes' clocks, if that is more than a minute.
 	TimeAhead int64  `json:"timeAheadMs,omitempty"`
 	Bus       string `json:"bus"` // the message bus in use
+	// CanFinalize is true if all nodes support a newer schema than the cluster uses.
+	CanFinalize bool `json:"canFinalize,omitempty"`
 	// CopyOf is the ID of the original cluster, if this cluster was restored as a copy.
 	CopyOf string `json:"copyOf,omitempty"`
 	// Unheard is the number of agents that have not yet reported what they did before a restore. Their hosts receive no
@@ -29,6 +31,13 @@ type ClusterStatus struct {
 	Key         ClusterKey      `json:"key"`
 	CA          ClusterCA       `json:"ca"`
 	Members     []ClusterMember `json:"members"` // all nodes
+}
+
+// FinalizedUpgrade is the result of ending an upgrade.
+type FinalizedUpgrade struct {
+	Schema int `json:"schema"` // the schema that the cluster now uses
+	// Backups has the backup of each node, as NODE:PATH. It is absent if the cluster already used that schema.
+	Backups []string `json:"backups,omitempty"`
 }
 
 // Backup is the state of scheduled snapshots to one target. File, Time and Bytes describe the last one that succeeded,

@@ -716,6 +716,16 @@ func ownSiteRoutes() []Section {
 				Doc:           "replaces the key that encrypts gossip.",
 			},
 			{
+				Name:          "cluster.finalize",
+				Method:        POST,
+				Path:          "/cluster/schema",
+				Status:        200,
+				NoTransaction: true,
+				Response:      jsonOf[FinalizedUpgrade](),
+				Func:          "FinalizeUpgrade",
+				Doc:           "saves a backup on each node, and enables the features of the version that all nodes run.",
+			},
+			{
 				Name:          "cluster.time.reset",
 				Method:        POST,
 				Path:          "/cluster/time",

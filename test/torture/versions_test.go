@@ -153,8 +153,8 @@ func (u *upgrade) makeLeader(i int) {
 }
 
 // TestMixedVersions replaces the nodes of a cluster one after the other by a build that knows a later schema,
-// while clients read and write. In between, nodes of both builds lead. The schema is raised only after the last
-// node was replaced; from then on the old build refuses to start.
+// while clients read and write. In between, nodes of both builds lead. The schema is raised only by muster cluster
+// finalize, and from then on the old build refuses to start.
 func TestMixedVersions(t *testing.T) {
 	newUpgrade(t, "nomsgpack,muster_schema2").run()
 }
@@ -202,6 +202,7 @@ func (u *upgrade) run() {
 		check("old leader")
 	}
 
+	u.finalize()
 	u.waitFor("the schema to be raised", func(context.Context) (bool, error) { return u.clusterSchema(0) == 2, nil })
 	check("schema raised")
 	u.downgrade(c)
@@ -210,6 +211,41 @@ func (u *upgrade) run() {
 	stop()
 	stop = func() {}
 	c.check()
+}
+
+// finalize ends the upgrade with the command line, and has the old build verify each node's backup.
+func (u *upgrade) finalize() {
+	muster := func(program string, args ...string) (string, error) {
+		cmd := exec.CommandContext(u.t.Context(), program, args...)
+		cmd.Env = []string{
+			"HOME=" + u.t.TempDir(), "MUSTER_SERVER=" + u.node(0).API(),
+			"MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + u.site.AdminPasswordFile(),
+		}
+		out, err := cmd.CombinedOutput()
+		return string(out), err
+	}
+
+	for _, step := range [][2]string{
+		{"status", "run muster cluster finalize"},
+		{"finalize", "Saved a backup on each node. The schema is now 2."},
+		{"finalize", "There is nothing to finalize."},
+	} {
+		u.waitFor(step[1], func(context.Context) (bool, error) {
+			out, err := muster(u.new, "cluster", step[0])
+			return strings.Contains(out, step[1]), err
+		})
+	}
+
+	for _, node := range u.site.Nodes {
+		backups, _ := filepath.Glob(filepath.Join(node.Dir, "data", "upgrade-backups", "*.checkpoint"))
+		if len(backups) == 0 {
+			u.t.Fatalf("%s has saved no backup", node.Name)
+		}
+
+		if out, err := muster(u.old, "backup", "verify", backups[len(backups)-1]); err != nil {
+			u.t.Errorf("the old build can't read the backup of %s: %v\n%s", node.Name, err, out)
+		}
+	}
 }
 
 // downgrade starts a node of the old build after the schema was raised. The node must end and name the version

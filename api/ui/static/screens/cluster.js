@@ -141,6 +141,16 @@ function resetTime() {
   });
 }
 
+function finalizeUpgrade() {
+  confirmWrite({
+    title: "Finalize the upgrade",
+    text: "Each node saves a backup, and the new version's features become available. Afterward, you can't downgrade the nodes.",
+    verb: "Finalize upgrade",
+    request: { method: "POST", path: "/cluster/schema" },
+    command: command("cluster", "finalize"),
+  });
+}
+
 function Target({ backup: { location, everySeconds, time, bytes: size = 0, error } }) {
   return html`
     ${time ? html`Last backup: <${Time} value=${time} />, ${bytes(size)}.` : "No backup yet."}
@@ -256,6 +266,7 @@ function Details({ cluster }) {
     <${Facts} items=${Object.entries(facts)} />
     ${cluster.warnings?.map((warning) => html`<p class="notice drift">${sentence(warning)}</p>`)}
     ${cluster.timeAheadMs > 0 && html`<p><button class="btn" onClick=${resetTime}>Reset time</button></p>`}
+    ${cluster.canFinalize && html`<p><button class="btn" onClick=${finalizeUpgrade}>Finalize upgrade</button></p>`}
     <div class="stack">
       <${Nodes} cluster=${cluster} />
       <${JoinTokens} cluster=${cluster} />

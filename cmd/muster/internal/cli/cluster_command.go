@@ -147,10 +147,46 @@ command.
 No data is lost, but unfinished rollouts are paused, as they are after a restore. Pauses, waivers
 and tokens that were created while the time was ahead keep their later expiration times.`,
 			},
-			clusterLoginPolicyCommand(),
+			finalizeCommand(), clusterLoginPolicyCommand(),
 			clusterRecover(), clusterKeyCommand(), debugCommand(), logLevelCommand(),
 		},
 	}
+}
+
+func finalizeCommand() command {
+	return command{
+		use:   "finalize",
+		short: "End an upgrade, and enable the new version's features",
+		route: "cluster.finalize",
+		send:  finalizeUpgrade,
+		long: `End an upgrade, and enable the new version's features.
+
+Until you run this command, the cluster stores only data that the previous version understands, so
+you can downgrade any node. Afterward, the previous version refuses to start.
+
+All nodes must be healthy and upgraded. Each one first saves a backup in upgrade-backups in its data
+directory, which stays there until you delete it.`,
+	}
+}
+
+func finalizeUpgrade(s *session, op client.Op) error {
+	var result spec.FinalizedUpgrade
+	if err := s.cl.Call(s.ctx, op, &result); err != nil {
+		return err
+	}
+
+	s.reported = true
+	if s.out.IsDocument() {
+		return s.out.PrintValue(result)
+	}
+
+	format := "Saved a backup on each node. The schema is now %d.\n"
+	if len(result.Backups) == 0 {
+		format = "There is nothing to finalize. The schema is already %d.\n"
+	}
+
+	_, err := fmt.Fprintf(s.out.W, format, result.Schema)
+	return err
 }
 
 // reports returns a send function that calls the route and then prints the message done, as a line or inside a JSON or
@@ -307,6 +343,11 @@ func printStatus(s *session, doc json.RawMessage, st spec.ClusterStatus) error {
 
 		for _, w := range st.Warnings {
 			s.note("warning: %s", output.OneLine(w))
+		}
+
+		if st.CanFinalize {
+			s.note("All nodes are upgraded, and you can still downgrade them. " +
+				"To enable new features, run muster cluster finalize.")
 		}
 
 		if st.CA.Agents > 0 {

@@ -349,6 +349,7 @@ func siteLines(lines map[string]string, file string) {
 		"cluster.token":       "cluster token create",
 		"cluster.tokens.list": "cluster token list", "cluster.tokens.delete": "cluster token revoke x",
 		"cluster.transfer":   "cluster transfer-leadership x",
+		"cluster.finalize":   "cluster finalize",
 		"cluster.time.reset": "cluster reset-time", "cluster.rotate": "cluster key rotate --gossip",
 		"cluster.leave": "cluster leave", "cluster.remove": "cluster remove x",
 		"cluster.snapshot.save": "backup save " + file + ".snap",

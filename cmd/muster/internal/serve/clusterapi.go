@@ -108,7 +108,9 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 		out.Warnings = append(out.Warnings, w)
 	}
 
+	out.CanFinalize = len(st.Members) > 0
 	for _, m := range st.Members {
+		out.CanFinalize = out.CanFinalize && m.Schema > st.Schema
 		for _, w := range m.Warnings {
 			out.Warnings = append(out.Warnings, m.Name+": "+w)
 		}

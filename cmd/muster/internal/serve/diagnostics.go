@@ -26,10 +26,11 @@ import (
 )
 
 // memberQuery is what a node asks another directly, as JSON: a file of a debug bundle, whether it can use the
-// external broker, or else its spec.LogLevel.
+// external broker, a backup before an upgrade is finalized, or else its spec.LogLevel.
 type memberQuery struct {
 	File   string        `json:"file,omitempty"`
 	Broker bool          `json:"broker,omitempty"`
+	Backup bool          `json:"backup,omitempty"`
 	Level  string        `json:"level,omitempty"` // to set first
 	For    time.Duration `json:"for,omitempty"`   // of the level, or of a CPU profile
 }
@@ -47,6 +48,10 @@ func (m *server) handleMemberQuery(ctx context.Context, query []byte) ([]byte, e
 	var q memberQuery
 	if err := json.Unmarshal(query, &q); err != nil {
 		return nil, fmt.Errorf("invalid query: %w", err)
+	}
+
+	if q.Backup {
+		return m.saveUpgradeBackup(ctx)
 	}
 
 	if q.Broker {
