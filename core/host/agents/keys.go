@@ -253,7 +253,7 @@ func RotateAgentKeys(tx *state.Tx, orgID string) error {
 	return state.Put(tx, row)
 }
 
-// KeyIsDue reports whether an agent was asked to replace its signing key. Age is no reason, because a new key locks
+// KeyIsDue reports whether an agent was asked to replace its signing key. Keys never expire, because a new key locks
 // out every earlier backup of the machine's disk.
 func KeyIsDue(org *model.OrgKey, a *model.Agent) bool { return a.KeyRound < org.AgentRound }
 
