@@ -25,7 +25,8 @@ const (
 // ends or an error occurs.
 func (d *duties) cleanChanges(ctx context.Context, lead *cluster.Lead) error {
 	cleaner := delivery.NewChangeCleaner(lead, d.cfg.Changes, nil)
-	var lastCleanup time.Time
+	interval := min(cleanupInterval, d.cfg.Changes.Age/10)
+	nextCleanup := time.Now().Add(min(historyDelay, interval))
 	for {
 		expired, err := cleaner.Expire(ctx)
 		if err != nil {
@@ -36,8 +37,8 @@ func (d *duties) cleanChanges(ctx context.Context, lead *cluster.Lead) error {
 			d.log.Warn("changes expired: the agents of their hosts are away", "number", expired)
 		}
 
-		if time.Since(lastCleanup) >= min(cleanupInterval, d.cfg.Changes.Age/10) {
-			lastCleanup = time.Now()
+		if time.Now().After(nextCleanup) {
+			nextCleanup = time.Now().Add(interval)
 			dropped, err := cleaner.DeleteOld(ctx)
 			if err != nil {
 				return err
