@@ -17,15 +17,10 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
-	"github.com/muster-hq/muster/internal/sleep"
 )
 
-const (
-	// policyInterval is the shortest time between two searches for policies to send.
-	policyInterval = 250 * time.Millisecond
-	// policyPauseFactor extends that time in proportion to the cost of a search, which looks at every agent.
-	policyPauseFactor = 100
-)
+// policyInterval is the time between two searches for policies to send.
+const policyInterval = 250 * time.Millisecond
 
 // policies caches the policy of each agent that has sent this leader a heartbeat. A policy tells an agent which drift
 // to correct by itself. Policies are derived from the state and never stored.
@@ -166,21 +161,25 @@ func (ps *policies) rebuildChanged(builder policyBuilder) map[string]policy {
 	return changed
 }
 
-// runPolicies sends online agents the policies that are due, periodically, until ctx ends. A policy tells an
+// runPolicies sends online agents the policies that are due, every policyInterval, until ctx ends. A policy tells an
 // agent which drift (manual changes to its machine) to correct by itself. It does not retry: if a policy is lost, the
 // agent's next heartbeat makes it due again.
 func (d *Dispatcher) runPolicies(ctx context.Context) error {
 	var sending errgroup.Group
 	sending.SetLimit(maxPublishing)
-	for delay := policyInterval; sleep.For(ctx, delay); {
+	ticker := time.NewTicker(policyInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return sending.Wait()
+		case <-ticker.C:
+		}
+
 		// Take the heartbeats before the view, so that a policy is never older than the heartbeat it responds to.
 		heard := d.policies.takeHeard()
-		start := time.Now()
-		view := d.cfg.Store.Local().WithTime(start)
-		due := d.policies.listDue(view, heard)
-		delay = min(max(policyPauseFactor*time.Since(start), policyInterval), maxPause)
-
-		for id, p := range due {
+		view := d.cfg.Store.Local().WithTime(time.Now())
+		for id, p := range d.policies.listDue(view, heard) {
 			if ctx.Err() != nil || !d.presence.isOnline(id) {
 				continue
 			}
@@ -191,8 +190,6 @@ func (d *Dispatcher) runPolicies(ctx context.Context) error {
 			})
 		}
 	}
-
-	return sending.Wait()
 }
 
 func (d *Dispatcher) sendPolicy(ctx context.Context, view *state.View, p policy) {

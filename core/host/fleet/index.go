@@ -77,12 +77,10 @@ func (x *Index) Get(r state.Reader, orgID string) *Fleet {
 // All returns every host, whoever may read it. Do not change the result.
 func (f *Fleet) All() []*Host { return f.hosts }
 
-// Organizations with more than warmFrom hosts are refreshed every warmInterval, or less often if that is expensive.
+// Organizations with more than warmFrom hosts are refreshed every warmInterval.
 const (
-	warmFrom        = 200
-	warmInterval    = 5 * time.Second
-	maxWarmInterval = 30 * time.Second
-	warmPauseFactor = 100 // the interval, as a multiple of the last round's duration
+	warmFrom     = 200
+	warmInterval = 5 * time.Second
 )
 
 // KeepWarm periodically refreshes the cached host summaries and package lists of large organizations until ctx ends, so
@@ -92,8 +90,6 @@ func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
 	var events state.EventCursor
 	large := map[string]bool{}
 	for {
-		start := time.Now()
-
 		// Reading panics while this node lacks an encryption key, and Try turns that into an error. Requests report the
 		// error, so it is enough here to start over in the next round.
 		view := local()
@@ -116,8 +112,7 @@ func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
 			})
 		}
 
-		// A host changes several times during its turn in a rollout, and nobody may ask for the states in between.
-		if !sleep.For(ctx, min(max(warmPauseFactor*time.Since(start), warmInterval), maxWarmInterval)) {
+		if !sleep.For(ctx, warmInterval) {
 			return
 		}
 	}
