@@ -488,3 +488,10 @@ roles:
 		`warning muster.yaml:3: the setting "greeting" of environment Prod has no effect, because role web sets it`)
 	expect(t, check(t, "muster.yaml", top+"  db: {hosts: role=db, applications: [motd]}\n"))
 }
+
+func TestSecretInAFileWithTheDefaultModeIsAWarning(t *testing.T) {
+	const setting = "pin: !env PIN"
+	expect(t, checkRole(t, `files: [{path: /a, content: "${pin}"}, {path: /b, content: "${listen}"}]`, setting),
+		warning+" web.yaml:2…every user of the host can read the secret pin in /a")
+	expect(t, checkRole(t, `files: [{path: /a, content: "${pin}", mode: "600"}]`, setting))
+}

@@ -111,6 +111,7 @@ func (c *checker) render(s *sample, system systems.System, factsDigest string) [
 		in.checkTargets()
 		if !in.app.FromLibrary {
 			in.checkOnMachine()
+			in.checkSecretFiles()
 			in.checkPackageSources(all)
 			in.checkConfiguredPrograms()
 			in.checkPodman()

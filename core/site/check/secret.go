@@ -40,6 +40,42 @@ func (c *checker) checkSecrets() {
 	}
 }
 
+// checkSecretFiles warns about files that contain a secret and have the default mode.
+func (in *installation) checkSecretFiles() {
+	for _, file := range in.expanded.Files {
+		if file.Mode != "" || file.Ensure == model.Absent {
+			continue
+		}
+
+		if key := in.firstSecretIn(model.InstanceOf(file.Name)); key != "" {
+			in.warnAt(in.app.nodeOf(&file), "every user of the host can read the secret %s in %s: "+
+				`set the file's owner, and a mode such as "600"`, key, file.Path)
+		}
+	}
+}
+
+// firstSecretIn returns the first key with a wholly secret value that a file's content reads, or "".
+func (in *installation) firstSecretIn(fileName string) string {
+	for _, t := range in.app.templates {
+		for _, ref := range t.references {
+			if t.file == fileName && in.isWhollySecret(ref.Name) {
+				return ref.Name
+			}
+		}
+	}
+
+	return ""
+}
+
+func (in *installation) isWhollySecret(key string) bool {
+	if s := in.active[key]; s != nil && model.ParseSecrecy(s.row.Schema).Whole() {
+		return true
+	}
+
+	param := in.app.row.Document.Parameter(key)
+	return param != nil && (param.Generate > 0 || model.ParseSecrecy(param.Schema).Whole())
+}
+
 // isSecretParameter reports whether an application marks the value of a key, or a part of it, as secret.
 func (c *checker) isSecretParameter(key string) bool {
 	return slices.ContainsFunc(c.applications, func(app *application) bool {
