@@ -86,6 +86,7 @@ check_failing_commit() {
 	echo 'commands: [{name: migrate, run: "echo >>/root/runs; false", check: "false"}]' >>applications/shop.yaml
 	release v3
 	pull_fails 'migrate.* failed'
+	pull_fails 'has failed. Push a correction'
 	rollouts=$(count rollout list)
 	pull_fails 'migrate.* failed'
 	test "$(count rollout list)" = "$rollouts"
