@@ -52,7 +52,7 @@ export default function HostTimeline({ org, env, host, path, id = "", historyOnl
     { title: "Kind", class: "muted optional", width: 108, facet: true, value: (row) => sentence(row.kind) },
     { title: "What happened", key: "text", class: "prose-cell", value: describe, href },
     { title: "Result", width: 116, value: (row) => row.result, cell: Result },
-    { title: "By", class: "muted truncate", width: 120, facet: true, value: (row) => row.actor },
+    { title: "By", class: "muted truncate optional", width: 120, facet: true, value: (row) => row.actor },
   ];
   return html`
     <${List}

@@ -45,12 +45,6 @@ const columnsOf = (org) => [
   { title: "ID", class: "mono muted truncate fit optional", value: (rollout) => rollout.id },
   { title: "Revision", class: "muted truncate fit optional", value: (rollout) => rollout.revisions?.join(", ") },
   { title: "Hosts", class: "muted truncate fit optional", value: (rollout) => rollout.hosts, cell: Result },
-  {
-    title: "Environment",
-    class: "muted truncate fit optional",
-    facet: true,
-    value: (rollout) => rollout.environment,
-  },
   { title: "By", class: "muted truncate fit optional", facet: true, value: (rollout) => rollout.actor },
   {
     title: "Age",
