@@ -68,8 +68,7 @@ func addPredictions(c *call, r state.Reader, at scope, p *model.Plan) {
 				return predict(c, r, host.ID, inquiry, start)
 			})
 			if err != nil {
-				host.Warning = "what would be replaced, removed or refused is unknown, since the machine cannot be asked: " +
-					err.Error()
+				host.Warning = "the plan can't check what the change would replace or remove, because " + err.Error()
 				return
 			}
 

@@ -262,7 +262,7 @@ func describeCommit(doc model.SiteRequest) string {
 	}
 
 	if subject, _, _ := strings.Cut(doc.Message, "\n"); subject != "" {
-		parts = append(parts, fmt.Sprintf("%.200q", subject))
+		parts = append(parts, fmt.Sprintf("%.200q", strings.ReplaceAll(subject, `"`, "'")))
 	}
 
 	if len(parts) == 0 {

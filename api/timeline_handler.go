@@ -295,6 +295,8 @@ func (t *timeline) addAuditRecord(when time.Time, rec *model.AuditRecord) {
 		// The history has the SSH sessions, but not the console and the machine's files.
 		endpoint := t.c.srv.endpoints[rec.Action]
 		if endpoint.need == model.PermShell && !strings.HasPrefix(rec.Message, sessionAudit) {
+			// The audit log says "secrets" because a file or a console may show some, not because it did.
+			entry.Message = strings.Replace(entry.Message, "read secrets of ", "read ", 1)
 			entry.Kind = spec.TimelineSession
 			t.add(when, entry)
 		}

@@ -262,7 +262,7 @@ func newField(f Field, server, local any) Field {
 	a, okA := server.(string)
 	b, okB := local.(string)
 	if okA && okB && strings.Contains(a+b, "\n") {
-		f.Diff = udiff.Unified("server", "folder", a, b)
+		f.Diff = udiff.Unified("server", "site", a, b)
 	} else {
 		f.Server = server
 		f.Folder = local

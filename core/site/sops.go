@@ -69,7 +69,9 @@ func (r *siteReader) resolveSOPS(reference string) (any, error) {
 
 	encrypted := valueAt(file.values, key)
 	switch {
-	case encrypted == nil || encrypted == "" || (hasKey && key == ""):
+	case encrypted == "":
+		return nil, fmt.Errorf("the value of %q is empty: set it with sops edit %s", key, name)
+	case encrypted == nil || (hasKey && key == ""):
 		return nil, fmt.Errorf("the file has no value for %q: correct the key, or add it with sops edit %s", key, name)
 	case !isEncrypted(encrypted):
 		return nil, errors.New("the value, or a part of it, is not encrypted: encrypt it, or make it a plain setting")

@@ -46,7 +46,7 @@ func TestSOPSReferencesAreCheckedWithoutTheProgram(t *testing.T) {
 
 	for reference, want := range map[string]string{
 		"secrets.yaml#db.pasword":       "no value for",
-		"secrets.yaml#db.empty":         "no value for",
+		"secrets.yaml#db.empty":         "is empty",
 		"secrets.yaml#db.":              "no value for",
 		"secrets.yaml#":                 "no value for",
 		"secrets.yaml#sops.version":     "no value for",

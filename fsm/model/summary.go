@@ -48,6 +48,7 @@ type HostSummary struct {
 	Agent        string       `json:"agent" enum:"online,offline,none"` // online, offline or none
 	AgentVersion string       `json:"agentVersion,omitempty"`           // version of its agent
 	OfflineSince string       `json:"offlineSince,omitempty"`           // when its agent went offline
+	Ephemeral    string       `json:"ephemeral,omitempty"`              // how long it may be offline until it is retired
 	Address      string       `json:"address,omitempty"`                // IP address of its machine
 	OS           string       `json:"os,omitempty"`                     // name and version
 	Platform     string       `json:"platform,omitempty"`

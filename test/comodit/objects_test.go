@@ -362,7 +362,7 @@ func goldenLogs() []golden {
 		{`environments|agent-logs|acme|Dev`, "Dev/web1: the agent is connected\n"},
 		{`environments|other-logs|acme|Dev`, "Dev/web1: provisioned: the machine runs and its agent has enrolled\n"},
 		{`environments|notification-logs|acme|Dev`,
-			"Dev/web1: /etc/nginx/site.conf of application web has drifted: /etc/nginx/site.conf: "},
+			"Dev/web1: /etc/nginx/site.conf of application web has drifted: content"},
 		{`hosts|audit|acme|Dev|web1`, "web1"},
 		{`hosts|agent-logs|acme|Dev|web1`, "Dev/web1: the agent is connected\n"},
 		{`hosts|other-logs|acme|Dev|web1`, "Dev/web1: the agent is connected\n"},

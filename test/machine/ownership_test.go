@@ -56,7 +56,7 @@ func TestUninstallOfFilesAndAccounts(t *testing.T) {
 		r.install(`{"name":"down","files":[{"name":"f","path":"/srv/down"}]}`)
 		r.sh("systemctl stop muster-agent")
 		r.waitMuster([]string{"app", "uninstall", "down", host, "--dry-run"},
-			"is unknown, since the machine cannot be asked")
+			"can't check what the change would replace or remove")
 	})
 }
 

@@ -656,7 +656,7 @@ func (v Viewer) findStep(
 		if isSent && want == model.TaskPending && v.See.Secrets(c.Secrets) {
 			i = min(max(i, order.Reached), len(tasks)-1)
 			if order.Reached >= len(tasks) {
-				suffix = " (done, checking the result)"
+				suffix = " (checking the result)"
 			}
 		}
 

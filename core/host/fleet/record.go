@@ -235,6 +235,7 @@ func (rec *record) readAgent(r state.Reader) (since time.Time) {
 	}
 
 	rec.base.Agent = agentOffline
+	rec.base.Ephemeral = agent.Ephemeral
 	presence, ok := state.Get[model.Presence](r, agent.ID)
 	if !ok {
 		return since

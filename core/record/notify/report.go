@@ -2,6 +2,7 @@ package notify
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -90,15 +91,16 @@ func ChangeEnded(tx *state.Tx, c *model.Change) error {
 // Drift reports that a resource has drifted or cannot be checked. Waived drift is only logged.
 func Drift(tx *state.Tx, o model.Origin, c *model.DriftRow) error {
 	what := o.Title(c.Path)
+	difference := strings.TrimPrefix(c.Message, c.Path+": ") // the title has the path
 	if c.Sync == model.SyncWaived {
-		return Resource(tx, "", c.HostID, what+" has drifted, which is waived: "+c.Message)
+		return Resource(tx, "", c.HostID, what+" has drifted, which is waived: "+difference)
 	}
 
 	if c.Sync == model.SyncDrifted {
 		what += " has drifted"
 	}
 
-	text := what + ": " + c.Message
+	text := what + ": " + difference
 	if c.Cause != "" {
 		text += "; likely cause: " + c.Cause
 	}

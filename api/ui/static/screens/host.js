@@ -115,6 +115,7 @@ function Summary({ org, summary, roles = [], enforcement, allowed }) {
   const agent = { online: "ok", offline: "offline" }[summary.agent] ?? "none";
   const items = [
     ["Agent", html`<${Status} kind=${agent}>${sentence(summary.agent)}<//>`],
+    ["Ephemeral", summary.ephemeral && `retired after ${summary.ephemeral} offline`],
     ["Address", summary.address && html`<code>${summary.address}</code>`],
     ["Operating system", sentence(summary.os)],
     summary.updates && [

@@ -88,6 +88,7 @@ func TestOfflineEphemeralHostFailsNoApplyAndIsRetired(t *testing.T) {
 	t.Parallel()
 	for _, waves := range []string{"", " --batch 1"} {
 		a := newAutoscaled(t, 2)
+		a.prints("host show e0", exitDone, "ephemeral, so the host is retired after 15m offline")
 		a.disconnect("e0")
 		a.edit("muster.yaml", "hello", "hi")
 		const says = "not waiting for ephemeral hosts that are offline: Dev/e0"

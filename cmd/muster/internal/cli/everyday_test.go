@@ -15,7 +15,7 @@ func expectRefusal(sh *shell, line, message string) {
 func TestStatusNamesTheNextCommands(t *testing.T) {
 	t.Parallel()
 	e, hosts, _ := stagedShop(t)
-	expectPrinted(e.shell, "status", "in-sync  3", "No rollout is open")
+	expectPrinted(e.shell, "status", "in-sync  3", "No rollout is in progress")
 
 	e.edit("applications/web.yaml", "v1", "http2")
 	e.commit("Enable HTTP/2")

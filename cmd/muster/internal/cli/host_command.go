@@ -341,6 +341,10 @@ func (s *session) withStatus(org, hostID string, doc json.RawMessage) (json.RawM
 		agent += ", version " + summary.AgentVersion
 	}
 
+	if summary.Ephemeral != "" {
+		agent += "; ephemeral, so the host is retired after " + summary.Ephemeral + " offline"
+	}
+
 	fields := map[string]any{"status": summary.Status, "address": summary.Address, "os": summary.OS, "agent": agent}
 	return withFields(doc, fields), nil
 }

@@ -136,7 +136,7 @@ func initSite(s *session) error {
 	}
 
 	s.note("%s",
-		output.OneLine(fmt.Sprintf("wrote the site %s for organization %s: edit %s, then run muster plan %s",
+		output.OneLine(fmt.Sprintf("Created the site %q for organization %s. Edit %s, and then run: muster plan %s",
 			name, org, filepath.Join(dir, site.SiteFile), dir)))
 	return nil
 }

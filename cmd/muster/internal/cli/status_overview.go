@@ -130,7 +130,7 @@ func (o *statusOverview) text() string {
 	o.writeSection(&b, "Waiting for approval", entriesOf(o.Approvals, approvalEntry), "approval list --state waiting")
 	o.writeSection(&b, "Waiting for promotion", entriesOf(o.Promotions, promotionEntry), "promote")
 	if len(o.Causes)+len(o.Rollouts)+len(o.Approvals)+len(o.Promotions) == 0 {
-		b.WriteString("No rollout is open, and nothing is waiting for approval or promotion.\n\n")
+		b.WriteString("No rollout is in progress, and nothing is waiting for approval or promotion.\n\n")
 	}
 
 	if len(o.ClusterProblems) > 0 {

@@ -96,6 +96,12 @@ func listTokens(s *session) error {
 		return err
 	}
 
+	for _, token := range tokens {
+		if s.out.IsTabular() && output.Cell(token["uses"]) == "0" {
+			token["uses"] = "unlimited"
+		}
+	}
+
 	return printStructs(s, tokens, output.Columns("ID", "id", "ENVIRONMENT", "environment", "USES", "uses", "USED", "used",
 		"EXPIRES", "expires", "LABELS", "labels", "APPLICATIONS", "applications", "HOST", "host", "TAKE OVER", "takeOver",
 		"EPHEMERAL", "ephemeral", "OWNER", "owner"))

@@ -129,5 +129,5 @@ func listMistakes(s *session, mistakes []string) error {
 		_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), output.OneLine(text)) // also with --quiet
 	}
 
-	return usagef("the site has %d mistakes, which are listed above; nothing was done", len(mistakes))
+	return usagef("nothing was done because of the %d problems above", len(mistakes))
 }
