@@ -54,14 +54,14 @@ func (c Access) check(message any) error {
 }
 
 func unknownRequestError(message any) error {
-	return fmt.Errorf("this agent does not know this kind of request (%T): it is older than the orchestrator", message)
+	return fmt.Errorf("this agent does not know this kind of request (%T): run muster agent upgrade", message)
 }
 
 // checkStep returns an error unless the machine allows everything that a step can do.
 func (c Access) checkStep(s wire.Step) error {
 	permission, known := allow.ForVerb(string(s.Verb))
 	if !known {
-		return fmt.Errorf("this agent does not know the verb %q; update it", s.Verb)
+		return fmt.Errorf("this agent does not know the verb %q: run muster agent upgrade", s.Verb)
 	}
 
 	// These fields have effects of their own, whatever the verb is.
@@ -106,7 +106,7 @@ func (c Access) checkQuestion(q wire.Question) error {
 // checkExecution returns why the machine refuses the payload of an execution.
 func (c Access) checkExecution(e wire.Execution) error {
 	var cmd wire.Command
-	if e.Kind != wire.ExecuteCommand || json.Unmarshal(e.Payload, &cmd) != nil {
+	if unknown, err := wire.DecodeKnown(e.Payload, &cmd); e.Kind != wire.ExecuteCommand || unknown != "" || err != nil {
 		return c.check(e.Payload)
 	}
 

@@ -54,10 +54,14 @@ type Options struct {
 	Key           ed25519.PrivateKey
 	Types         []resource.Type
 	Version       string        // sent with every heartbeat
+	Schema        uint32        // likewise
 	CheckInterval time.Duration // between checks of a resource without events; 0: DefaultCheckInterval
 	StepTimeout   time.Duration // 0: DefaultStepTimeout
 	Heartbeat     time.Duration // interval; 0: DefaultHeartbeat
 	Disk          journal.Disk  // nil: the real disk
+	// NewWant is resourcetype.NewWant if Types has the built-in types. If it is nil, an unknown attribute fails only its
+	// own step.
+	NewWant func(resourceType string) any
 	// Sensors replaces measured values of the machine's sensors (resource type hosts), for simulated machines.
 	Sensors map[string]any
 	// Refused is called when the bus refuses the agent, as it does after the agent was deleted. An error ends Connect. Nil
@@ -102,6 +106,8 @@ type Agent struct {
 	access       Access
 	keys         *keyring
 	version      string
+	schema       uint32
+	newWant      func(resourceType string) any // may be nil
 	started      time.Time
 	interval     time.Duration
 	stepTimeout  time.Duration
@@ -168,6 +174,8 @@ func Open(o Options) (*Agent, error) {
 		identity:    o.Identity,
 		access:      o.Access,
 		version:     o.Version,
+		schema:      o.Schema,
+		newWant:     o.NewWant,
 		started:     time.Now(),
 		interval:    o.CheckInterval,
 		stepTimeout: o.StepTimeout,

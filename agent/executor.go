@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,8 +10,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	jsonv2 "github.com/go-json-experiment/json"
 
 	"github.com/muster-hq/muster/agent/health"
 	"github.com/muster-hq/muster/agent/journal"
@@ -236,7 +235,7 @@ func (ex *execution) load(ctx context.Context, allowChecks func()) error {
 	for {
 		// Take the channel before looking, so that content that arrives in between is not missed.
 		changed := a.contents.changed()
-		steps, missing, err := a.loadSteps(ex.order.Catalogs)
+		steps, missing, err := a.loadSteps(ex.order)
 		if err != nil {
 			ex.closed = err.Error()
 			return nil //nolint:nilerr // the order fails with this reason, and the agent continues
@@ -270,10 +269,11 @@ func (ex *execution) load(ctx context.Context, allowChecks func()) error {
 // still be downloaded before the steps can run. Missing catalogs are returned alone, because only they reveal which
 // file contents and which agent binary are needed.
 //
-// It returns an error if a catalog is unreadable or the machine's owner does not allow one of the steps.
-func (a *Agent) loadSteps(catalogs []wire.Catalog) (steps []step, missing []wire.Missing, err error) {
+// It returns an error if a catalog is unreadable, the agent is too old for the order, or the machine's owner does not
+// allow one of the steps.
+func (a *Agent) loadSteps(order wire.Order) (steps []step, missing []wire.Missing, err error) {
 	var digests []string
-	for _, c := range catalogs {
+	for _, c := range order.Catalogs {
 		digests = append(digests, c.Digest)
 	}
 
@@ -282,7 +282,12 @@ func (a *Agent) loadSteps(catalogs []wire.Catalog) (steps []step, missing []wire
 		return nil, missing, nil
 	}
 
-	if steps, err = a.readCatalogs(catalogs); err != nil {
+	steps, unknown, err := a.readCatalogs(order.Catalogs)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	if err := a.checkUnderstood(order, steps, unknown); err != nil {
 		return nil, nil, err
 	}
 
@@ -315,22 +320,24 @@ func (a *Agent) loadSteps(catalogs []wire.Catalog) (steps []step, missing []wire
 
 // readCatalogs decodes an order's catalogs (step lists, stored by digest) and returns their steps as one list, numbered
 // from 0. For a step that writes a file, it adds the content's digest to the desired state, where the code that manages
-// files expects it.
-func (a *Agent) readCatalogs(catalogs []wire.Catalog) ([]step, error) {
-	out := make([]step, 0, (&wire.Order{Catalogs: catalogs}).Steps())
+// files expects it. unknown is the first field of a step that this agent doesn't know, or "".
+func (a *Agent) readCatalogs(catalogs []wire.Catalog) (out []step, unknown string, err error) {
+	out = make([]step, 0, (&wire.Order{Catalogs: catalogs}).Steps())
 	for _, c := range catalogs {
 		data, err := a.contents.get(c.Digest)
 		if err != nil {
-			return nil, err
+			return nil, "", err
 		}
 
 		steps := make([]wire.Step, 0, c.Steps)
-		if err := jsonv2.Unmarshal(data, &steps); err != nil {
-			return nil, fmt.Errorf("the steps cannot be read: %w", err)
+		field, err := wire.DecodeKnown(data, &steps)
+		if err != nil {
+			return nil, "", fmt.Errorf("the steps cannot be read: %w", err)
 		}
 
+		unknown = cmp.Or(unknown, field)
 		if len(steps) != c.Steps {
-			return nil, fmt.Errorf("a catalog has %d steps instead of %d", len(steps), c.Steps)
+			return nil, "", fmt.Errorf("a catalog has %d steps instead of %d", len(steps), c.Steps)
 		}
 
 		// Steps refer to each other by their index in the catalog, so remember where it starts.
@@ -344,7 +351,7 @@ func (a *Agent) readCatalogs(catalogs []wire.Catalog) ([]step, error) {
 		}
 	}
 
-	return out, nil
+	return out, unknown, nil
 }
 
 // withDigest adds the digest of the desired content to the desired state of a file.
@@ -699,7 +706,7 @@ func (ex *execution) dispatchStep(ctx context.Context, s step, begun *journal.Be
 		return ex.act(ctx, call, s, begun, r)
 	}
 
-	fail(r, fmt.Errorf("this agent does not know the verb %q; update it", s.Verb))
+	fail(r, fmt.Errorf("this agent does not know the verb %q: run muster agent upgrade", s.Verb))
 	return nil
 }
 

@@ -60,7 +60,6 @@ func TestStepsAreSkippedAfterFailure(t *testing.T) {
 	}{
 		{broken, "line 3, column 4"},
 		{apply("files", "/panics", "1"), "bug in the agent's collection files: boom"},
-		{apply("nothing", "/b", "1"), `no collection "nothing"; it has: files, services`},
 	}
 
 	for i, c := range cases {

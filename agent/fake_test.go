@@ -376,6 +376,7 @@ type testAgent struct {
 	files     *FakeType
 	services  *FakeType
 	others    []resource.Type
+	newWant   func(string) any
 	disk      journal.Disk
 	access    Access
 	patcher   Patcher
@@ -429,6 +430,7 @@ func (s *testAgent) tryStart() error {
 		Identity:      s.id,
 		Key:           s.key,
 		Types:         append([]resource.Type{s.files, s.services}, s.others...),
+		NewWant:       s.newWant,
 		Version:       "test",
 		Log:           s.log,
 		Disk:          s.disk,

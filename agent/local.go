@@ -105,7 +105,7 @@ func (l *Local) Recover(ctx context.Context, report func(wire.Step, wire.StepRes
 		return err
 	}
 
-	steps, err := l.a.readCatalogs(p.Order.Catalogs)
+	steps, _, err := l.a.readCatalogs(p.Order.Catalogs)
 	if err != nil {
 		return errors.Join(
 			fmt.Errorf("the last run was interrupted, and its steps are lost; check the machine and apply again: %w", err),

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -379,12 +380,13 @@ func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Ti
 	p := wire.Presence{
 		Agent:     a.identity.Agent,
 		Version:   a.version,
+		Schema:    a.schema,
 		Started:   a.started,
 		Stopping:  bye,
 		Journal:   a.journal.ID(),
 		Connected: connected,
 		Age:       time.Since(connected),
-		Problem:   a.problems.current(),
+		Problem:   cmp.Or(a.problems.current(), a.enforcer.problem()),
 		Policy:    a.enforcer.status(),
 		Keys:      a.keys.status(),
 		Position:  a.journal.Position(),

@@ -30,6 +30,12 @@ func (a *Agent) handlePolicy(p wire.Policy) {
 		return
 	}
 
+	// The previous rules are no fallback, because the unknown field may restrict them. Only the pause is kept.
+	if p.Unknown != "" {
+		p.Digest = refusedDigest
+		p.Rules = &wire.Rules{PausedUntil: cmp.Or(p.Rules, &wire.Rules{}).PausedUntil}
+	}
+
 	a.clock.advance(p.Epoch, p.Issued)
 	for _, key := range a.enforcer.accept(p) { // their alerts must no longer say that the agent gave up
 		resourceType, id, _ := strings.Cut(key, "/")

@@ -105,7 +105,7 @@ func TestQueriesAreAnswered(t *testing.T) {
 		{sensor("hosts", "hostname"), "", `"sim"`},
 		{sensor("hosts", "none"), wire.RefusedNotFound,
 			"cpu, hostname, ip, load, macaddress, memavailable, memtotal, platform, uptime"},
-		{wire.Question{Subject: "future"}, wire.RefusedForbidden, "older than"},
+		{wire.Question{Subject: "future"}, wire.RefusedForbidden, "muster agent upgrade"},
 	} {
 		q, key := s.newQuery("q"+strconv.Itoa(i), c.q)
 		s.sendQuery(q)

@@ -43,8 +43,8 @@ func addPredictions(c *call, r state.Reader, at scope, p *model.Plan) {
 	for i := range p.Hosts {
 		host := &p.Hosts[i]
 
-		// An agent's own configuration can forbid kinds of tasks.
-		if err := orchestrate.CheckAgentAllows(r, host); err != nil {
+		// An agent's own configuration can forbid kinds of tasks, and the agent may be too old for them.
+		if err := errors.Join(orchestrate.CheckAgentAllows(r, host), orchestrate.CheckAgentSchema(r, host)); err != nil {
 			host.Warning = "this will fail, since " + err.Error()
 			continue
 		}

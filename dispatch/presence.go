@@ -175,6 +175,7 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 			AgentID: agentID,
 			Up:      true,
 			Version: hb.Version,
+			Schema:  hb.Schema,
 			Journal: hb.Journal,
 			Problem: hb.Problem,
 			Started: hb.Started,

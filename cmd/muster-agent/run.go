@@ -28,6 +28,8 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/agent/upgrade"
 	"github.com/muster-hq/muster/dispatch/wire"
+	fsmstate "github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/sdnotify"
 )
 
@@ -338,7 +340,9 @@ func runAgent(
 		Identity:      id,
 		Key:           state.Key,
 		Types:         types,
+		NewWant:       resourcetype.NewWant,
 		Version:       versionText(),
+		Schema:        fsmstate.Schema,
 		CheckInterval: f.interval,
 		StepTimeout:   f.step,
 		Access:        f.access,

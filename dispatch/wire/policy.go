@@ -16,6 +16,7 @@ type Policy struct {
 	Connected time.Time `json:"connected,omitzero"`
 	Digest    string    `json:"digest,omitempty"` // identifies the rules; "" for empty ones
 	Rules     *Rules    `json:"rules,omitempty"`  // nil if the agent has reported this digest
+	Unknown   string    `json:"-"`                // set by decoding, as in Order
 }
 
 // Rules is the content of a Policy. With the zero value the agent corrects nothing.

@@ -71,6 +71,8 @@ type Order struct {
 	ChangeDigest string `json:"changeDigest,omitempty"`
 	// Contents holds the catalogs and files if they are small. Otherwise the agent fetches them.
 	Contents []Content `json:"contents,omitempty"`
+	// Unknown is never sent. Decoding sets it to a field that this version doesn't know, and the journal keeps it.
+	Unknown string `json:"unknown,omitempty"`
 }
 
 // Mode says whether an agent may change its machine. An agent stays in its mode until an order names the other one.
@@ -131,6 +133,8 @@ type Step struct {
 	Origin    Origin `json:"origin"`
 	// Fail, if set, makes the step fail with this message, because its template could not be rendered.
 	Fail string `json:"fail,omitempty"`
+
+	serverFields
 }
 
 // Risky marks a step as dangerous. If the step changes something, its whole order is rolled back unless the check
@@ -244,6 +248,7 @@ type Receipt struct {
 type Presence struct {
 	Agent    string    `json:"agent"`
 	Version  string    `json:"version"`
+	Schema   uint32    `json:"schema,omitempty"`   // the newest that the agent knows
 	Started  time.Time `json:"started"`            // start time of the agent's process
 	Stopping bool      `json:"stopping,omitempty"` // the last heartbeat before a clean stop
 	Journal  string    `json:"journal,omitempty"`  // id of the agent's journal

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/resource/simulated"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -113,6 +114,7 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 		Identity:      *state.Identity,
 		Key:           state.Key,
 		Types:         types,
+		NewWant:       resourcetype.NewWant,
 		Version:       d.o.Version,
 		CheckInterval: d.o.Check,
 		Sensors:       sensors(facts),

@@ -99,6 +99,7 @@ type Presence struct {
 	Up      bool       `json:"up"`
 	Since   time.Time  `json:"since"`
 	Version string     `json:"version,omitempty"`
+	Schema  uint32     `json:"schema,omitempty"`  // the newest that the agent knows, or 0 if it has not said
 	Copied  bool       `json:"copied,omitempty"`  // two machines run the agent, with the same keys
 	Problem string     `json:"problem,omitempty"` // why the agent cannot work, in its own words
 	Pause   AgentPause `json:"pause,omitzero"`

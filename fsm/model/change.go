@@ -18,6 +18,9 @@ const (
 )
 
 // Task is one step of a change. It holds both the status that users see and the instructions for the agent.
+//
+// Agents receive the result of Planned, and refuse a field that dispatch/wire.Step lacks. A new field therefore needs
+// omitempty and a since tag. If only the server needs it, put it into an object named "notes", which agents ignore.
 type Task struct {
 	OrderNum    int        `json:"orderNum,omitempty"` // from 0 without gaps
 	Description string     `json:"description"`

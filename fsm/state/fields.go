@@ -22,7 +22,7 @@ func (tx *Tx) checkFields(row any) error {
 		return nil
 	}
 
-	if name := newerField(reflect.ValueOf(row), int(schema)); name != "" {
+	if name := NewerField(row, schema); name != "" {
 		return model.Errorf(model.Conflict, "%s is not available until the cluster's upgrade is complete: "+
 			"a cluster administrator must upgrade all nodes, and then run muster cluster finalize", name)
 	}
@@ -30,7 +30,11 @@ func (tx *Tx) checkFields(row any) error {
 	return nil
 }
 
-// newerField returns the JSON name of a field anywhere in v that is set and is newer than schema, or "".
+// NewerField returns the JSON name of a field anywhere in value that is set and is newer than schema, or "".
+func NewerField(value any, schema uint32) string {
+	return newerField(reflect.ValueOf(value), int(schema))
+}
+
 func newerField(v reflect.Value, schema int) (name string) {
 	switch v.Kind() {
 	case reflect.Pointer, reflect.Interface:

@@ -9,6 +9,8 @@ import (
 
 // Link is a symbolic or hard link.
 type Link struct {
+	futureAttributes
+
 	// Ensure is whether the link exists.
 	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
 	// Path is the path of the link.

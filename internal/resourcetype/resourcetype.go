@@ -13,6 +13,8 @@
 //   - exposed:"true" means that all users of the machine can see the value, so it must not read a secret.
 //   - adopt has the name of the attribute in drift reports, and allows copying the reported value into the
 //     application. Only the types without a Definition need it.
+//   - since has the schema that introduced the attribute, unless that is the first. Plans then name the agents that are
+//     too old for it.
 //
 // An application lists users, groups, directories, repositories, packages and services separately. All other types
 // share the list "resources", and have a Definition.

@@ -16,6 +16,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -24,15 +25,17 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/test/site"
 )
 
-// build compiles muster with another version and other build tags than testenv.Programs.
+// build compiles the programs with another version and other build tags than testenv.Programs. It returns the path of
+// muster, which is next to muster-agent.
 func build(t *testing.T, version, tags string) string {
 	t.Helper()
 	dir := t.TempDir()
 	cmd := exec.Command("go", "build", "-trimpath", "-tags", tags, "-ldflags",
-		"-s -w -X main.version="+version, "-o", dir, "./cmd/muster")
+		"-s -w -X main.version="+version, "-o", dir, "./cmd/muster", "./cmd/muster-agent")
 	cmd.Dir = filepath.Join("..", "..")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -334,4 +337,66 @@ func (u *upgrade) digests(dir string) map[string]string {
 	}))
 
 	return all
+}
+
+// The second resource has an attribute that only the new build knows.
+func TestOldAgentRefusesNewAttribute(t *testing.T) {
+	oldBin := filepath.Dir(build(t, "old", "nomsgpack"))
+	newBin := filepath.Dir(build(t, "new", "nomsgpack,muster_schema2"))
+	dir := t.TempDir()
+	l := &lab{t: t}
+	cfg := site.Config{Bin: newBin, Dir: dir, Nodes: 1, Args: []string{"--agent-packages", dir}}
+	s, err := site.Start(t.Context(), cfg)
+	l.must(err)
+	t.Cleanup(func() { _ = s.Stop() })
+
+	const application = "name: a\nfiles: [{path: /first, content: a}]\nlinks: [{path: /l, target: /first, future: true}]\n"
+	l.must(os.WriteFile(filepath.Join(dir, "a.yaml"), []byte(application), 0o600),
+		os.WriteFile(filepath.Join(dir, "VERSION"), []byte("new"), 0o600),
+		os.Link(filepath.Join(newBin, "muster-agent"), filepath.Join(dir, "muster-agent-linux-"+runtime.GOARCH)))
+	muster := func(command string) (string, int) {
+		cmd := exec.CommandContext(t.Context(), filepath.Join(newBin, "muster"), strings.Fields(command)...)
+		cmd.Dir = dir
+		cmd.Env = []string{
+			"HOME=" + dir, "MUSTER_SERVER=" + s.Nodes[0].API(), "MUSTER_ORG=" + s.Org,
+			"MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + s.AdminPasswordFile(),
+		}
+		out, _ := cmd.CombinedOutput()
+		return string(out), cmd.ProcessState.ExitCode()
+	}
+	expect := func(command string, wantCode int, want string) {
+		t.Helper()
+		out, code := muster(command)
+		t.Logf("muster %s\n%s", command, out)
+		if code != wantCode || !strings.Contains(out, want) {
+			t.Fatalf("got status %d, want %d and %q", code, wantCode, want)
+		}
+	}
+	waitForVersion := func(version string) {
+		poll.Until(t, "the agent of version "+version, func() bool {
+			out, _ := muster("machine show web1 -o json")
+			return strings.Contains(out, `"`+version+`"`) && strings.Contains(out, "architecture")
+		})
+	}
+
+	expect("org create "+s.Org, 0, "")
+	expect("env create "+s.Env, 0, "")
+	expect("app create -f a.yaml", 0, "")
+	token, err := s.EnrollToken(t.Context(), 1)
+	l.must(err)
+	agent, err := s.StartAgent(site.AgentConfig{Host: "web1", TokenFile: token, Root: t.TempDir(), Bin: oldBin})
+	l.must(err)
+	waitForVersion("old")
+
+	expect("app install a web1 --dry-run", 0, `version old, is too old for "future" in link /l`)
+	expect("app install a web1 --yes", 3, "run muster agent upgrade")
+	if _, err := os.Lstat(filepath.Join(agent.Root, "first")); !errors.Is(err, fs.ErrNotExist) {
+		t.Fatalf("the file before the link was written: %v", err)
+	}
+
+	expect("agent upgrade web1 --yes", 0, "")
+	waitForVersion("new")
+	expect("rollout retry", 0, "")
+	_, err = os.Stat(filepath.Join(agent.Root, "first"))
+	l.must(err)
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // System is the part of the machine that the resource type uses.
@@ -55,19 +56,7 @@ func New(s System, o Options) *Type {
 func (c *Type) Name() string { return "executables" }
 
 // Args are the arguments of the action "run".
-type Args struct {
-	// Argv is the program and its arguments; there is no shell. The program is an absolute path, or a name that
-	// is searched in sys.SearchPath. If Argv is empty, the id is the program.
-	Argv []string `json:"argv"`
-	// Cwd is the working directory, an absolute path; "" is the root.
-	Cwd string `json:"cwd"`
-	// Env is added to PATH, LC_ALL and HOME.
-	Env map[string]string `json:"env"`
-	// User is the user to run as; "" is the agent's own.
-	User string `json:"user"`
-	// Timeout is in seconds; 0 means only the order's timeout.
-	Timeout float64 `json:"timeout"`
-}
+type Args = resourcetype.ExecutableArgs
 
 // Run is the only verb.
 const Run = "run"

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/dpkg"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // System is the part of the machine that the resource type uses.
@@ -72,24 +73,7 @@ func (c *Type) Name() string { return "files" }
 const defaultPerm = 0o644
 
 // Want holds the attributes that an application can declare.
-type Want struct {
-	// Ensure is "present" or "absent".
-	Ensure string `json:"ensure"`
-	// Content is the file's text. ContentBase64 is for binary files, and Digest is the SHA-256 of content that the agent
-	// has stored. At most one of the three may be set.
-	Content       *string `json:"content"`
-	ContentBase64 *string `json:"contentBase64"`
-	Digest        string  `json:"digest"`
-	// Owner and Group are names or numbers, and Mode is octal. An empty value is not managed.
-	Owner string `json:"owner"`
-	Group string `json:"group"`
-	Mode  string `json:"mode"`
-	// KeepContent writes the content only if the file is missing.
-	KeepContent bool `json:"keepContent"`
-	// Validate is a program and its arguments that must accept new content before it is written. %s stands for the file to
-	// check.
-	Validate []string `json:"validate"`
-}
+type Want = resourcetype.FileWant
 
 // wanted is a Want with its content decoded and its accounts looked up.
 type wanted struct {

@@ -38,12 +38,7 @@ func New(s System, _ Options) *Type { return &Type{sys: s} }
 func (c *Type) Name() string { return "groups" }
 
 // Want is the desired state of a group.
-type Want struct {
-	resourcetype.Group
-
-	// Joining lists the members that may not exist yet. Creating them adds them to the group.
-	Joining []string `json:"joining,omitzero"`
-}
+type Want = resourcetype.GroupWant
 
 func (c *Type) want(id string, raw json.RawMessage) (Want, error) {
 	if c.sys.Confined() {

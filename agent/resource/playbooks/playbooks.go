@@ -74,15 +74,8 @@ func New(m *sys.Machine, o Options) *Type {
 // Name returns "playbooks".
 func (*Type) Name() string { return resourcetype.Playbooks }
 
-// attributes lets a struct embed a resourcetype.Playbook without hiding its field Playbook.
-type attributes = resourcetype.Playbook
-
-// declaration is the desired state of a playbook: its attributes, and what the planner adds about its tree.
-type declaration struct {
-	attributes
-	Directory string `json:"directory"` // path of the tree
-	Digest    string `json:"digest"`    // of the tree's manifest
-}
+// declaration is the desired state of a playbook.
+type declaration = resourcetype.PlaybookWant
 
 // wanted is a valid declaration with its secrets.
 type wanted struct {

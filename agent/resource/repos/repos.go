@@ -58,12 +58,7 @@ func New(s System, o Options) *Type {
 func (c *Type) Name() string { return "repos" }
 
 // Want is the desired state of a repository. An empty location is not compared.
-type Want struct {
-	resourcetype.Repository
-
-	// Ensure is "present" or "absent".
-	Ensure string `json:"ensure"`
-}
+type Want = resourcetype.RepositoryWant
 
 const maxName = 255
 

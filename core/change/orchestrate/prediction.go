@@ -4,15 +4,18 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/inventory"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/allow"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // CheckAgentAllows returns an error if a host's agent would refuse one of the tasks that a dry run has planned, because
@@ -28,6 +31,29 @@ func CheckAgentAllows(r state.Reader, h *model.PlanHost) error {
 
 			if err := allowed.Check(permission); err != nil {
 				return err
+			}
+		}
+	}
+
+	return nil
+}
+
+// CheckAgentSchema returns an error if a host's agent would refuse the tasks that a dry run has planned, because one of
+// them has a field or an attribute that is newer than the agent.
+func CheckAgentSchema(r state.Reader, h *model.PlanHost) error {
+	agent, ok := lookup.PresenceOf(r, h.ID)
+	if !ok || agent.Schema == 0 || agent.Schema >= state.Schema {
+		return nil
+	}
+
+	for _, change := range h.Changes {
+		for _, task := range change.Planned {
+			// Without a desired state or a built-in type, this fails and leaves no attributes to check.
+			want := resourcetype.NewWant(task.Type)
+			_ = json.Unmarshal(task.Want, want)
+			if name := state.NewerField([]any{task, want}, agent.Schema); name != "" {
+				return fmt.Errorf("its agent, version %s, is too old for %q in %s %s: run muster agent upgrade first",
+					agent.Version, name, resourcetype.Noun(task.Type), task.Resource)
 			}
 		}
 	}

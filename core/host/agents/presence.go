@@ -14,6 +14,7 @@ type Transition struct {
 	AgentID string
 	Up      bool
 	Version string
+	Schema  uint32           // valid if Version is set
 	Journal string           // id of its journal; "": unknown
 	Problem string           // why it cannot work; valid if Version is set
 	Copied  bool             // two machines run it with the same identity
@@ -33,7 +34,8 @@ func (t Transition) IsNew(p *model.Presence) bool {
 		return false
 	}
 
-	return p.Version != t.Version || p.Problem != t.Problem || p.Pause != t.Pause || !p.Started.Equal(t.Started)
+	isOtherProcess := p.Version != t.Version || p.Schema != t.Schema || !p.Started.Equal(t.Started)
+	return isOtherProcess || p.Problem != t.Problem || p.Pause != t.Pause
 }
 
 // changesCopied reports whether a second machine with the agent's identity has appeared or disappeared.
@@ -112,6 +114,7 @@ func recordTransition(tx *state.Tx, p *model.Presence, t Transition) error {
 	p.Up = t.Up
 	if t.Version != "" { // without a version, the start time is unknown too
 		p.Version = t.Version
+		p.Schema = t.Schema
 
 		// Started comes from the machine's clock. Restarted records the same event in the cluster's time.
 		if !p.Started.Equal(t.Started) {

@@ -114,8 +114,22 @@ const (
 )
 
 // IsVerb reports whether verb is one of these.
-func IsVerb(verb string) bool {
-	return slices.Contains([]string{VerbUpgrade, VerbRestart, VerbReboot, VerbVerify}, verb)
+func IsVerb(verb string) bool { return NewArguments(verb) != nil }
+
+// NewArguments returns a pointer to empty arguments for one of these verbs, and nil for other verbs.
+func NewArguments(verb string) any {
+	switch verb {
+	case VerbUpgrade:
+		return new([]Upgrade)
+	case VerbRestart:
+		return new(Restart)
+	case VerbReboot:
+		return new(Reboot)
+	case VerbVerify:
+		return new(Verify)
+	}
+
+	return nil
 }
 
 // Upgrade takes a package from one version to another.
