@@ -138,7 +138,8 @@ type Agent struct {
 	journalErr chan error // a broken journal, which ends Run
 	acceptMu   sync.Mutex // makes the fence check and the journal write of an order atomic
 
-	isEmptied atomic.Bool // the last order gave up the last watched resource
+	lastDrop  atomic.Pointer[time.Time] // when the latest message arrived, if it was unreadable
+	isEmptied atomic.Bool               // the last order gave up the last watched resource
 
 	causes *cause.Finder // may be nil
 	// lastActive is when the previous agent process last wrote the journal.
@@ -372,7 +373,7 @@ func (a *Agent) stopIfBroken(err error) error {
 func (a *Agent) deliver(envelope []byte) error {
 	kind, err := wire.PeekKind(envelope)
 	if err != nil {
-		a.log.Warn("dropped a message that cannot be read", "error", err)
+		a.drop(kind, err)
 		return nil
 	}
 
@@ -398,7 +399,7 @@ func (a *Agent) deliver(envelope []byte) error {
 	case wire.KindSealingKey:
 		return handle(a, envelope, kind, neverFails(a.keys.follow))
 	default:
-		a.log.Warn("dropped a message of a kind that is not for agents", "kind", kind)
+		a.drop(kind, wire.ErrKind)
 		return nil
 	}
 }
@@ -406,8 +407,14 @@ func (a *Agent) deliver(envelope []byte) error {
 // handle decrypts and verifies a message, and passes its body to f. It logs and drops a message that is not from the
 // agent's organization or that the machine's owner does not allow.
 func handle[T any](a *Agent, envelope []byte, kind wire.Kind, f func(T) error) error {
-	body, err := openPermitted[T](a, envelope, kind)
-	if err != nil {
+	var body T
+	if err := a.keys.open(envelope, kind, &body); err != nil {
+		a.drop(kind, err)
+		return nil
+	}
+
+	a.lastDrop.Store(nil)
+	if err := a.permit(body); err != nil {
 		a.log.Warn("dropped a message", "kind", kind, "error", err)
 		return nil
 	}
@@ -415,13 +422,10 @@ func handle[T any](a *Agent, envelope []byte, kind wire.Kind, f func(T) error) e
 	return f(body)
 }
 
-// openPermitted returns the body of a message, or an error if the agent must not act on it.
-func openPermitted[T any](a *Agent, envelope []byte, kind wire.Kind) (body T, err error) {
-	if err := a.keys.open(envelope, kind, &body); err != nil {
-		return body, err
-	}
-
-	return body, a.permit(body)
+// drop logs a message that the agent can't read. Heartbeats report that until it has read another.
+func (a *Agent) drop(kind wire.Kind, err error) {
+	a.log.Warn("dropped a message that cannot be read", "kind", kind, "error", err)
+	a.lastDrop.Store(new(time.Now()))
 }
 
 func neverFails[T any](f func(T)) func(T) error {

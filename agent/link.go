@@ -18,6 +18,9 @@ const (
 	reachRepeat  = time.Second      // between the requests of a test
 )
 
+// dropQuiet is how long after an unreadable message the agent waits for the orchestrator to repeat it.
+const dropQuiet = 45 * time.Second
+
 // errRedial ends a connection that the agent replaces.
 var errRedial = errors.New("the agent connects again")
 
@@ -140,4 +143,15 @@ func (a *Agent) pingOrchestrator(ctx context.Context, timeout time.Duration) err
 	}
 
 	return errors.New("a new connection got no response")
+}
+
+// checkDropping reports whether the latest message from the orchestrator was unreadable. If no other has followed for a
+// while, it asks for one, so that a single stray message doesn't leave the host failed.
+func (a *Agent) checkDropping() bool {
+	last := a.lastDrop.Load()
+	if last != nil && time.Since(*last) > dropQuiet {
+		a.outbox.fetch(wire.Fetch{Agent: a.identity.Agent, Order: "ping"})
+	}
+
+	return last != nil
 }

@@ -387,6 +387,7 @@ func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Ti
 		Connected: connected,
 		Age:       time.Since(connected),
 		Problem:   cmp.Or(a.problems.current(), a.enforcer.problem()),
+		Dropping:  a.checkDropping(),
 		Policy:    a.enforcer.status(),
 		Keys:      a.keys.status(),
 		Position:  a.journal.Position(),

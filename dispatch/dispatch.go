@@ -48,6 +48,8 @@ type Config struct {
 	Store Store
 	Hubs  func() []Hub // returns the current brokers; called every HubsInterval
 	Log   *slog.Logger
+	// Version is this node's version, for problems with agents.
+	Version string
 	// Limits bounds what agents may send. The zero value means limits.Default.
 	Limits limits.Limits
 	// AgentPackages is the directory of the binaries for upgrades of agents.
@@ -106,6 +108,7 @@ type Dispatcher struct {
 	excessReports, invalidReports *limits.Rates
 
 	messageKeys sync.Map // *wire.MessageKeys by agent id
+	lastDrops   sync.Map // by agent id, the time.Time of its latest message if that was unreadable
 
 	mu     sync.Mutex
 	links  map[string]*link // by hub name
@@ -262,6 +265,7 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 		for id := range previous {
 			if !current[id] {
 				d.presence.forget(id)
+				d.lastDrops.Delete(id)
 				d.forEachHub(ctx, "delete queue of agent", func(ctx context.Context, s *bus.Session) error {
 					return bus.DeleteAgentQueue(ctx, s, id)
 				})

@@ -162,7 +162,9 @@ func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) err
 	}{
 		{bus.QueueReplies, func(ctx context.Context, m bus.Delivery) bool {
 			from := d.senderOf(m)
-			return d.enqueueMessage(ctx, log, m, from, from.id, func() error { return d.onReply(ctx, l, m.Body) })
+			return d.enqueueMessage(ctx, log, m, from, from.id, func() error {
+				return d.noteReply(from, d.onReply(ctx, l, m.Body))
+			})
 		}},
 		{bus.QueuePresence, func(ctx context.Context, m bus.Delivery) bool { return d.takePresence(ctx, log, l, m) }},
 		{bus.QueueEnrollments, func(ctx context.Context, m bus.Delivery) bool {
@@ -416,7 +418,7 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 func (d *Dispatcher) followHeartbeat(ctx context.Context, l *link, a *model.Agent, hb verifiedHeartbeat) {
 	p := hb.Presence
 	d.checkPosition(a, p.Position)
-	p.Problem = cmp.Or(d.exchangeKeys(ctx, l, a, reportedKeys{p.Keys, hb.signing}), p.Problem)
+	p.Problem = cmp.Or(d.exchangeKeys(ctx, l, a, reportedKeys{p.Keys, hb.signing}), p.Problem, d.dropProblem(p))
 	if d.presence.markSeen(a.ID, l.name, p, time.Now()) {
 		d.wakeOutbox(a.ID)
 	}
@@ -468,7 +470,7 @@ func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
 		d.noteActivity(l, agent.ID)
 		return nil
 	default:
-		return fmt.Errorf("unexpected %q in the queue of replies", kind)
+		return fmt.Errorf("%w: %.32q in the queue of replies", wire.ErrKind, kind)
 	}
 }
 

@@ -201,6 +201,7 @@ func (r *rig) startDispatch() {
 
 	d := dispatch.New(dispatch.Config{
 		Term:         r.term,
+		Version:      "0.2.0",
 		RequestEpoch: r.requestedEpoch.Store,
 		Authenticate: func(_ state.Reader, text string) ([]byte, error) {
 			sum := sha256.Sum256([]byte(text))

@@ -259,6 +259,9 @@ type Presence struct {
 	// Problem says why the agent can neither run orders nor report drift, and what to do: one line of at most MaxProblem
 	// bytes.
 	Problem string `json:"problem,omitempty"`
+	// Dropping is set while the agent can't read the orchestrator's messages. It is not part of Problem, because only the
+	// orchestrator can name both versions.
+	Dropping bool `json:"dropping,omitempty"`
 	// Inventory lets the orchestrator request the native documents that it lacks.
 	Inventory NativeDigests `json:"inventory,omitzero"`
 	// Policy lets the orchestrator send the policy if the agent has another one.

@@ -315,6 +315,7 @@ func (d *duties) dispatch(ctx context.Context, lead *cluster.Lead, n *cluster.No
 		Term:          lead.Term,
 		Store:         leaderStore{lead, n},
 		Hubs:          hubs,
+		Version:       d.cfg.version,
 		Log:           d.log.With("part", "dispatch", "term", lead.Term),
 		OrderTTL:      d.cfg.Changes.Expiry,
 		AgentPackages: d.cfg.AgentPackages,
