@@ -192,3 +192,28 @@ func TestAgentReplacesItsKeyOnlyOnRequestAndReturnsAfterRestore(t *testing.T) {
 	m.checkNewChangeRuns()
 	poll.Until(t, "the newest key to be recorded again", func() bool { return bytes.Equal(m.recordedKey(), last) })
 }
+
+func TestHostCatchesUpWhenItsDiskIsRestoredAfter400Days(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		m := r.newMachine()
+		m.stop()
+		r.stopDispatch()
+		r.hub.Load().Close()
+		time.Sleep(400 * 24 * time.Hour)
+		r.startHub()
+		r.startDispatch()
+
+		backup := t.TempDir()
+		if err := os.CopyFS(backup, os.DirFS(m.dir)); err != nil {
+			t.Fatal(err)
+		}
+
+		m.start()
+		time.Sleep(time.Minute) // it replaces the keys that are due
+		m.stop()
+		m.dir = backup
+		m.start()
+		m.checkNewChangeRuns()
+	})
+}
