@@ -138,8 +138,9 @@ type Agent struct {
 	journalErr chan error // a broken journal, which ends Run
 	acceptMu   sync.Mutex // makes the fence check and the journal write of an order atomic
 
-	lastDrop  atomic.Pointer[time.Time] // when the latest message arrived, if it was unreadable
-	isEmptied atomic.Bool               // the last order gave up the last watched resource
+	lastDrop     atomic.Pointer[time.Time] // when the latest message arrived, if it was unreadable
+	hasReadOrder atomic.Bool               // in this process
+	isEmptied    atomic.Bool               // the last order gave up the last watched resource
 
 	causes *cause.Finder // may be nil
 	// lastActive is when the previous agent process last wrote the journal.
@@ -491,6 +492,8 @@ func (a *Agent) handleOrder(o wire.Order) error {
 		log.Warn("dropped an order for another agent", "for", o.Agent)
 		return nil
 	}
+
+	a.hasReadOrder.Store(true)
 
 	// Expiry is judged by the time in signed messages, because the machine's clock may be wrong.
 	a.clock.advance(o.Epoch, o.Issued)

@@ -24,7 +24,9 @@ const probeFile = "probe-login"
 
 // Advice for a failed permission check.
 const (
-	leaderAdvice     = "The leader has not prepared this broker, or does not answer. Run: muster cluster status"
+	leaderAdvice   = "The leader has not prepared this broker, or does not answer. Run: muster cluster status"
+	exchangeAdvice = "Check with muster cluster status that the cluster has a leader, and that it supports this " +
+		"agent's version. If the agent is stopped, start it, so that it can update its keys."
 	permissionAdvice = "The broker accepts the login but denies the agent permission. " +
 		"Check that it asks the nodes for permissions, as docs/integrations/rabbitmq.md describes."
 )
@@ -82,7 +84,7 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 		}
 
 		cfg.Login = o.login
-		d.Permission = o.checkAgentPermissions
+		d.Permission = o.checkExchange
 		d.Unknown = "The host may be deleted, forgotten or enrolled again. Paste the line from muster token create, " +
 			"or if the host still has a machine, from: " + id.reenrollCommand()
 	}
@@ -129,12 +131,48 @@ func lastProbe(dir string) uint64 {
 	return n
 }
 
-func (o DiagnoseOptions) checkAgentPermissions(ctx context.Context, s *bus.Session) bus.Check {
-	if err := bus.ProbeAgent(ctx, s, o.Identity.Agent); err != nil {
+// checkExchange sends an encrypted request, as pingOrchestrator does, and waits for the response.
+//
+// It shares the queue with a running agent, and the broker alternates between them. So it repeats the request, and
+// acknowledges only its own responses. The broker requeues the other messages when the session ends.
+func (o DiagnoseOptions) checkExchange(ctx context.Context, s *bus.Session) bus.Check {
+	ring, err := openKeyring(o.Log, o.State, *o.Identity, nil)
+	if err != nil {
+		return bus.Failed(err, "Check that the agent's state directory can be read.")
+	}
+
+	keys := ring.current() // unlike the ring, it never writes to the state directory
+	ping := wire.Fetch{Agent: o.Identity.Agent, Order: rand.Text()}
+	request, err := keys.Seal(wire.KindFetch, ping)
+	if err != nil {
+		return bus.Failed(err, "Run: "+o.Identity.reenrollCommand())
+	}
+
+	deliveries, err := s.Consume(ctx, bus.AgentQueue(ping.Agent), 0)
+	if err != nil {
 		return denied(err)
 	}
 
-	return bus.Passed("the agent has its queue and may report")
+	for repeat := time.After(0); ; {
+		select {
+		case <-repeat:
+			repeat = time.After(reachRepeat)
+			err := (&busPublisher{session: s, agent: ping.Agent}).Publish(ctx, wire.KindFetch, request)
+			if err != nil && ctx.Err() == nil {
+				return denied(err)
+			}
+		case d, ok := <-deliveries: // closed when ctx ends
+			if !ok {
+				return bus.Failed(errors.New("no readable response to an encrypted request has arrived"), exchangeAdvice)
+			}
+
+			var response wire.Contents
+			if _, err := keys.Open(d.Body, wire.KindContents, &response); err == nil && response.Order == ping.Order {
+				_ = d.Ack() // otherwise the agent ignores it
+				return bus.Passed("the agent has its queue, and the cluster responds to encrypted requests")
+			}
+		}
+	}
 }
 
 // checkEnrollment asks the orchestrator whether it would enroll this machine, with keys that are not kept.

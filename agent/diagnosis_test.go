@@ -163,6 +163,12 @@ func TestDiagnosisNamesTheStageThatFails(t *testing.T) {
 		}, "login", "muster token create"},
 		"deleted agent":  {func(s *setup) { s.policy.unknown.Store(true) }, "login", `muster agent reenroll "web1"`},
 		"no permissions": {func(s *setup) { s.policy.noRights.Store(true) }, "permission", "denies the agent permission"},
+		"cannot decrypt": {func(s *setup) {
+			s.Timeout = 3 * time.Second
+			if err := (sealingKeys{}).next(1).write(s.State); err != nil {
+				s.t.Fatal(err)
+			}
+		}, "permission", "no readable response"},
 		"used token": {func(s *setup) {
 			s.Identity = nil
 			s.o.RefuseEnrollments("used up")
@@ -219,4 +225,29 @@ func TestAgentBehindProxyConnectsAfterDiagnosisWithFastClock(t *testing.T) {
 			t.Error(got)
 		}
 	}
+}
+
+func TestDiagnosisLeavesOrdersInTheQueue(t *testing.T) {
+	t.Parallel()
+	o := agenttest.Start(t)
+	s, d := enrollForDiagnosis(t, o, o.URL, bus.ProxyNone)
+	order := o.Order(s.Identity.Agent, 1, apply("files", "/a", "1"))
+	o.Send(order)
+	if got := firstFailure(t, d); got.Name != "" {
+		t.Fatal(got)
+	}
+
+	a, err := Open(Options{State: s.Dir, Identity: *s.Identity, Key: s.Key})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	done := make(chan error)
+	go func() { done <- a.Serve(t.Context(), s.Dir, d.URLs) }()
+	t.Cleanup(func() {
+		<-done
+		a.Close()
+	})
+
+	poll.Until(t, "the result of the order", func() bool { return o.Completed(order) })
 }

@@ -97,7 +97,7 @@ type keyring struct {
 
 func openKeyring(log *slog.Logger, dir string, id Identity, first ed25519.PrivateKey) (*keyring, error) {
 	signing, err := readKeys(dir)
-	if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) && first != nil {
 		signing = keys{Ed25519: first.Seed()}
 	} else if err != nil {
 		return nil, err

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/upgrade"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // ErrUpgrade ends Run when a new binary is staged. The caller must close the agent and its state, and then call
@@ -72,4 +73,17 @@ func (a *Agent) stageBinary(u wire.Upgrade) error {
 	}
 
 	return a.binary.Stage(data, u.Trial)
+}
+
+// AwaitTrial returns true once the agent has shown that it could be upgraded again: it has read the order that the
+// orchestrator repeats for each new connection, and the response to a request for contents. A login alone proves
+// neither, because it is not encrypted. AwaitTrial returns false if ctx ends first.
+func (a *Agent) AwaitTrial(ctx context.Context) bool {
+	for range sleep.Every(ctx, reachRepeat) {
+		if a.hasReadOrder.Load() && a.pingOrchestrator(ctx, reachTimeout) == nil {
+			return true
+		}
+	}
+
+	return false
 }

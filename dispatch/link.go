@@ -435,10 +435,6 @@ func (d *Dispatcher) followHeartbeat(ctx context.Context, l *link, a *model.Agen
 // verification, and each handler then decrypts the message and checks its signature. The returned error decides whether
 // the message is requeued or dropped (see settle).
 func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
-	if len(data) == 0 { // an agent is testing its connection with bus.ProbeAgent
-		return nil
-	}
-
 	kind, err := wire.PeekKind(data)
 	if err != nil {
 		return err

@@ -341,10 +341,6 @@ func (o *Orchestrator) onMessage(ctx context.Context, _ *bus.Session, d bus.Deli
 		return fmt.Errorf("a message by the key %q", d.Key)
 	}
 
-	if len(d.Body) == 0 { // see bus.ProbeAgent
-		return nil
-	}
-
 	var sequence uint64
 	switch topic {
 	case bus.TopicReply:

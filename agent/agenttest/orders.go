@@ -90,6 +90,10 @@ func (o *Orchestrator) answerFetch(f wire.Fetch) wire.Contents {
 	defer o.mu.Unlock()
 
 	out := wire.Contents{Agent: f.Agent, Order: f.Order}
+	if len(f.Missing) == 0 { // the agent tests its connection
+		out.Closed = "no such order"
+	}
+
 	room := wire.MaxContents
 	for _, m := range f.Missing {
 		data := o.contents[m.Digest]

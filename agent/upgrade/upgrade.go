@@ -1,5 +1,6 @@
 // Package upgrade replaces the binary of the running agent. The new binary first runs on trial, as a child of the old
-// one, and is installed only after it has reached the bus. So a failure, a crash or a reboot leaves nothing to undo.
+// one, and is installed only after it has exchanged encrypted messages with the cluster. So a failure, a crash or a
+// reboot leaves nothing to undo.
 package upgrade
 
 import (
@@ -21,10 +22,10 @@ import (
 )
 
 // All versions of the agent agree on these. A binary that finds trialVariable in its environment starts as usual,
-// prints passedLine once it has reached the bus, and exits with status 0.
+// prints passedLine once the cluster has responded to it, and exits with status 0.
 const (
 	trialVariable = "MUSTER_AGENT_TRIAL"
-	passedLine    = "muster-agent: the trial has reached the bus"
+	passedLine    = "muster-agent: the cluster has responded in the trial"
 )
 
 // running is the binary of this process, even after its file was replaced.
@@ -51,7 +52,7 @@ func Open() (*Binary, error) {
 // OnTrial reports whether this process is the new binary of an upgrade, which must not run orders.
 func OnTrial() bool { return os.Getenv(trialVariable) != "" }
 
-// Pass reports to the old binary that this process has reached the bus. The process must exit afterwards.
+// Pass reports to the old binary that the cluster has responded. The process must exit afterwards.
 func Pass() { fmt.Println(passedLine) }
 
 // staged returns the path of the new binary. It is beside the old one, so that a rename can replace that.
@@ -84,7 +85,7 @@ func runningDigest() string {
 	return hex.EncodeToString(sum.Sum(nil))
 }
 
-// Stage writes a new binary next to the running one, for Switch. trial is how long it may take to reach the bus.
+// Stage writes a new binary next to the running one, for Switch. trial is how long it may wait for the cluster.
 func (b *Binary) Stage(data []byte, trial time.Duration) error {
 	b.trial = trial
 	b.failure = nil
@@ -135,7 +136,7 @@ func (b *Binary) Switch(ctx context.Context, log io.Writer) error {
 }
 
 // try tests the new agent binary that Stage has written, before it replaces the old one. It runs the binary as a child
-// with the arguments of this process. It returns nil only if the binary reports that it reached the message bus and
+// with the arguments of this process. It returns nil only if the binary reports that the cluster has responded, and
 // exits cleanly within b.trial. The binary's standard error is copied to log, and an excerpt is added to the error.
 func (b *Binary) try(ctx context.Context, log io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, b.trial)
@@ -160,13 +161,13 @@ func (b *Binary) try(ctx context.Context, log io.Writer) error {
 	_ = cmd.Cancel() // kill any children that it left, which may hold the lock of the state directory
 	switch {
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		err = fmt.Errorf("it did not reach the bus within %s", b.trial)
+		err = fmt.Errorf("it could not exchange messages with the cluster within %s", b.trial)
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil:
 		err = fmt.Errorf("it failed in its trial: %w", err)
 	case !strings.Contains(stdout.String(), passedLine):
-		err = errors.New("it exited without reaching the bus")
+		err = errors.New("it exited without a response from the cluster")
 	}
 
 	if text := stderr.String(); err != nil && text != "" {

@@ -41,8 +41,8 @@ const defaultMemory = 96 << 20
 // checks of newly watched resources, the last of which start after about 6 seconds, have finished by then.
 const freeMemoryDelay = 8 * time.Second
 
-// trialRun is how long a new binary keeps running during its upgrade trial after it has reached the bus, so that an
-// early crash is noticed.
+// trialRun is how long a new binary keeps running during its upgrade trial after the cluster has responded, so that
+// an early crash is noticed.
 const trialRun = time.Second
 
 // causeTimeout is how long an alert waits for the systemd journal.
@@ -355,22 +355,23 @@ func runAgent(
 		Patcher:       patcherOf(system, types, filepath.Join(state.Dir, "updates.json")),
 		Streams:       f.streams(state, log),
 		OrderEnded:    func() { freeMemory.Reset(freeMemoryDelay) },
-		Connected: func(up bool) {
-			service.Ready(serviceStatus(up, id))
-
-			// If the old agent is testing this binary for an upgrade, it only has to prove that it can reach the bus, and then
-			// exits.
-			if up && upgrade.OnTrial() {
-				upgrade.Pass()
-				time.AfterFunc(trialRun, stop)
-			}
-		},
+		Connected:     func(up bool) { service.Ready(serviceStatus(up, id)) },
 		// If the bus refuses the agent or has an unknown certificate, a new enrollment token may let it recover.
 		Refused:   f.withToken(state, log, agent.LeaveIfDeleted),
 		Untrusted: f.withToken(state, log, agent.FollowToken),
 	})
 	if err != nil {
 		return err
+	}
+
+	// If the old agent is testing this binary for an upgrade, it only has to prove that it can talk to the cluster.
+	if upgrade.OnTrial() {
+		go func() {
+			if a.AwaitTrial(ctx) {
+				upgrade.Pass()
+				time.AfterFunc(trialRun, stop)
+			}
+		}()
 	}
 
 	service.SetProbe(a.Probe) // for systemd's watchdog

@@ -258,17 +258,3 @@ type handshakeError struct {
 }
 
 func (e *handshakeError) Unwrap() error { return e.error }
-
-// ProbeAgent checks that an agent has its queue and may publish. It takes no message from the queue, and publishes an
-// empty one, which the orchestrator ignores.
-func ProbeAgent(ctx context.Context, s *Session, id string) error {
-	err := s.call(ctx, func(ch *amqp.Channel) error {
-		_, err := ch.QueueDeclarePassive(AgentQueue(id), true, false, false, false, nil)
-		return err
-	})
-	if err != nil {
-		return fmt.Errorf("queue %s: %w", AgentQueue(id), err)
-	}
-
-	return s.Publish(ctx, ExchangeAgents, RoutingKey(id, TopicReply), true, nil)
-}

@@ -14,7 +14,7 @@ type Upgrade struct {
 	Version      string        `json:"version"`
 	Architecture string        `json:"architecture"` // as Go names it
 	Digest       string        `json:"digest"`
-	Trial        time.Duration `json:"trial"` // how long the binary may take to reach the bus
+	Trial        time.Duration `json:"trial"` // how long the binary may wait for the cluster
 }
 
 // ParseUpgrade decodes the Args of a step with VerbUpgrade. Errors wrap ErrMalformed.
