@@ -26,7 +26,7 @@ type Access struct {
 // that a new kind of request is never allowed by accident.
 func (c Access) check(message any) error {
 	switch m := message.(type) {
-	case wire.Receipt, wire.SyncRequest, wire.Contents, wire.Collect, wire.KeyAnswer:
+	case wire.Receipt, wire.SyncRequest, wire.Contents, wire.Collect, wire.KeyAnswer, wire.Addresses:
 		// These are always allowed: the owner has no setting for them.
 		return nil
 	case wire.Order, wire.Query, wire.Execution, wire.Grant:

@@ -151,6 +151,7 @@ type Agent struct {
 
 	stateDir   string
 	proxy      string
+	addresses  atomic.Pointer[wire.Addresses] // never nil
 	streams    streams
 	netDial    func(ctx context.Context, network, addr string) (net.Conn, error)
 	connected  func(bool)
@@ -190,6 +191,7 @@ func Open(o Options) (*Agent, error) {
 
 	a.stateDir = o.State
 	a.proxy = o.Proxy
+	a.addresses.Store(new(readAddresses(o.State)))
 	a.netDial = o.NetDial
 	a.connected = o.Connected
 	a.orderEnded = o.OrderEnded
@@ -397,6 +399,8 @@ func (a *Agent) deliver(envelope []byte) error {
 		return handle(a, envelope, kind, neverFails(a.executions.Offer))
 	case wire.KindGrant:
 		return handle(a, envelope, kind, neverFails(a.executions.Grant))
+	case wire.KindAddresses:
+		return handle(a, envelope, kind, neverFails(a.handleAddresses))
 	case wire.KindSealingKey:
 		return handle(a, envelope, kind, neverFails(a.keys.follow))
 	default:

@@ -24,9 +24,10 @@ const (
 // errConsumerClosed ends a connection whose consumer was canceled by the broker.
 var errConsumerClosed = errors.New("the bus stopped delivering orders")
 
-// Connect keeps the agent connected to the cluster's message bus at one of urls, and reconnects after failures. When
-// ctx ends, it sends a last heartbeat and returns nil. dir is the state directory, which holds the CA of the bus. An
-// error means that the configuration is invalid or that retrying is pointless, as when Options.Refused returns one.
+// Connect keeps the agent connected to the cluster's message bus at one of urls, or else at an address that the cluster
+// has sent, and reconnects after failures. When ctx ends, it sends a last heartbeat and returns nil. dir is the state
+// directory, which holds the CA of the bus. An error means that the configuration is invalid or that retrying is
+// pointless, as when Options.Refused returns one.
 func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 	tlsConfig, err := memberTLS(dir, a.identity, time.Now)
 	if err != nil {
@@ -36,6 +37,7 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 	user := bus.AgentUser(a.identity.Agent)
 	conn, err := bus.New(bus.Config{
 		URLs:      urls,
+		Fallbacks: a.learnedURLs,
 		Proxy:     a.proxy,
 		TLS:       tlsConfig,
 		Log:       a.log,

@@ -84,6 +84,7 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 		}
 
 		cfg.Login = o.login
+		cfg.Fallbacks = func() []string { return readAddresses(o.State).URLs }
 		d.Permission = o.checkExchange
 		d.Unknown = "The host may be deleted, forgotten or enrolled again. Paste the line from muster token create, " +
 			"or if the host still has a machine, from: " + id.reenrollCommand()

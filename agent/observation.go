@@ -40,7 +40,7 @@ func (a *Agent) permit(message any) error {
 // streams are not harmless.
 func isHarmless(message any) bool {
 	switch m := message.(type) {
-	case wire.Receipt, wire.SyncRequest, wire.Contents, wire.Collect, wire.KeyAnswer:
+	case wire.Receipt, wire.SyncRequest, wire.Contents, wire.Collect, wire.KeyAnswer, wire.Addresses:
 		return true
 	case wire.Order, wire.Query, wire.Execution, wire.Grant, wire.Policy: // their contents are checked separately
 		return true

@@ -390,6 +390,7 @@ func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Ti
 		Dropping:  a.checkDropping(),
 		Policy:    a.enforcer.status(),
 		Keys:      a.keys.status(),
+		Addresses: a.addresses.Load().Digest(),
 		Position:  a.journal.Position(),
 	}
 

@@ -28,6 +28,7 @@ const (
 	contentsDir  = "contents"
 	originalsDir = "originals" // describes the machine, so it outlives an enrollment
 
+	addressesFile   = "addresses.json"
 	policyFile      = "policy.json"
 	correctionsFile = "corrections.json"
 	pauseFile       = "pause.json" // written by another process

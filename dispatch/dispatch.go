@@ -18,6 +18,7 @@ import (
 
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/dispatch/bus"
+	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
@@ -48,6 +49,8 @@ type Config struct {
 	Store Store
 	Hubs  func() []Hub // returns the current brokers; called every HubsInterval
 	Log   *slog.Logger
+	// Addresses returns the URLs at which agents reach the bus. It is called every HubsInterval, and may be nil.
+	Addresses func() []string
 	// Version is this node's version, for problems with agents.
 	Version string
 	// Limits bounds what agents may send. The zero value means limits.Default.
@@ -107,8 +110,9 @@ type Dispatcher struct {
 	// These limit how often a sender's excess and invalid messages are logged.
 	excessReports, invalidReports *limits.Rates
 
-	messageKeys sync.Map // *wire.MessageKeys by agent id
-	lastDrops   sync.Map // by agent id, the time.Time of its latest message if that was unreadable
+	addresses   atomic.Pointer[wire.Addresses] // the latest result of Config.Addresses, or nil
+	messageKeys sync.Map                       // *wire.MessageKeys by agent id
+	lastDrops   sync.Map                       // by agent id, the time.Time of its latest message if that was unreadable
 
 	mu     sync.Mutex
 	links  map[string]*link // by hub name
@@ -215,6 +219,10 @@ func (d *Dispatcher) runLinks(ctx context.Context) error {
 	}()
 
 	for range sleep.Every(ctx, d.cfg.HubsInterval) {
+		if d.cfg.Addresses != nil {
+			d.addresses.Store(&wire.Addresses{URLs: d.cfg.Addresses()})
+		}
+
 		wanted := map[string]bool{}
 		for _, h := range d.cfg.Hubs() {
 			wanted[h.Name] = true

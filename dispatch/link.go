@@ -414,7 +414,8 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 	return false, nil
 }
 
-// followHeartbeat records that an agent is connected, and compares its keys, policy and documents with the state.
+// followHeartbeat records that an agent is connected, and compares its keys, policy, addresses and documents with the
+// state.
 func (d *Dispatcher) followHeartbeat(ctx context.Context, l *link, a *model.Agent, hb verifiedHeartbeat) {
 	p := hb.Presence
 	d.checkPosition(a, p.Position)
@@ -424,11 +425,32 @@ func (d *Dispatcher) followHeartbeat(ctx context.Context, l *link, a *model.Agen
 	}
 
 	d.policies.noteHeartbeat(a.ID, p)
+	d.sendAddresses(ctx, l, a, p.Addresses)
 	d.requestNative(ctx, l, a, wire.CommandFacts, p.Inventory.Facts)
 	d.requestNative(ctx, l, a, wire.CommandPackages, p.Inventory.Packages)
 	d.requestNative(ctx, l, a, wire.CommandCommands, p.Inventory.Commands)
 	d.requestNative(ctx, l, a, wire.CommandUpdates, p.Inventory.Updates)
 	d.requestNative(ctx, l, a, wire.CommandSources, p.Inventory.Sources)
+}
+
+// sendAddresses sends an agent the current addresses of the bus, unless they have the digest in its heartbeat. If the
+// message is lost, the next heartbeat causes another.
+func (d *Dispatcher) sendAddresses(ctx context.Context, l *link, a *model.Agent, digest string) {
+	current := d.addresses.Load()
+	if current == nil || current.Digest() == digest {
+		return
+	}
+
+	// Publishing must not delay other heartbeats. A separate key keeps the outbox from waiting for this work.
+	d.work.add(ctx, sender{a.OrgID, a.ID}, "addresses "+a.ID, 0, func(done func()) {
+		defer done()
+		body, err := d.seal(d.cfg.Store.Local(), a, wire.KindAddresses, current)
+		if err != nil {
+			d.log.Log(ctx, d.levelFor(a.ID), "cannot encode the addresses", "agent", a.ID, "error", err)
+		} else if err := l.publish(ctx, a.ID, body); err != nil {
+			d.log.Debug("addresses not published yet", "agent", a.ID, "error", err)
+		}
+	})
 }
 
 // onReply passes a message from the queue of agents' replies to the handler for its kind. The kind is read without

@@ -53,6 +53,7 @@ type rig struct {
 	trusted   string // address for the orchestrator's connections
 	listen    func(network, addr string) (net.Listener, error)
 	dial      dialFunc
+	addresses atomic.Pointer[[]string] // of the bus, for agents; nil: none are sent
 	term      uint64
 	heartbeat time.Duration // interval
 	probe     time.Duration // interval; 0: the default
@@ -199,7 +200,13 @@ func (r *rig) startDispatch() {
 		store = r.store
 	}
 
+	var addresses func() []string
+	if r.addresses.Load() != nil {
+		addresses = func() []string { return *r.addresses.Load() }
+	}
+
 	d := dispatch.New(dispatch.Config{
+		Addresses:    addresses,
 		Term:         r.term,
 		Version:      "0.2.0",
 		RequestEpoch: r.requestedEpoch.Store,

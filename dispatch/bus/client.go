@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"net/url"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -22,6 +23,9 @@ type Config struct {
 	// URLs are the endpoints, amqp:// or amqps://, tried in turn. The path is the virtual host; the default
 	// is "/".
 	URLs []string
+	// Fallbacks returns more URLs, which are tried after URLs. It is called for each round of attempts, and may be
+	// nil. Invalid URLs are ignored, as are those without TLS if the first of URLs has it.
+	Fallbacks func() []string
 	// TLS is used for amqps. Nil means the system's CAs and the host name in the URL.
 	TLS *tls.Config
 	// Login returns user and password for each connection. Nil means those in the URL.
@@ -109,9 +113,28 @@ func New(cfg Config) (*Conn, error) {
 
 // Addresses returns HOST:PORT of each URL, beginning with the one that was connected last.
 func (c *Conn) Addresses() []string {
-	all := make([]string, len(c.endpoints))
+	endpoints := c.allEndpoints()
+	all := make([]string, len(endpoints))
 	for i := range all {
-		all[i] = c.endpoints[(int(c.lastGood.Load())+i)%len(all)].addr
+		all[i] = endpoints[(int(c.lastGood.Load())+i)%len(all)].addr
+	}
+
+	return all
+}
+
+// allEndpoints returns the configured endpoints, followed by the fallbacks that are not among them.
+func (c *Conn) allEndpoints() []endpoint {
+	if c.cfg.Fallbacks == nil {
+		return c.endpoints
+	}
+
+	all := slices.Clone(c.endpoints)
+	for _, raw := range c.cfg.Fallbacks() {
+		e, err := parseEndpoint(raw)
+		losesTLS := c.endpoints[0].secure && !e.secure
+		if err == nil && !losesTLS && !slices.Contains(all, e) {
+			all = append(all, e)
+		}
 	}
 
 	return all
@@ -176,7 +199,7 @@ func (c *Conn) Run(ctx context.Context, session func(ctx context.Context, s *Ses
 	pause := backoff{first: c.cfg.MinBackoff, limit: c.cfg.MaxBackoff}
 	first := int(c.lastGood.Load())
 	for {
-		s, next, err := c.dialRound(ctx, first)
+		s, index, err := c.dialRound(ctx, first)
 		if err != nil {
 			if err := c.handleFailure(ctx, err, &pause); err != nil {
 				return err
@@ -185,9 +208,14 @@ func (c *Conn) Run(ctx context.Context, session func(ctx context.Context, s *Ses
 			continue
 		}
 
-		// next is the endpoint after the one that has just connected. If this connection fails, start with that one.
-		first = next
-		c.lastGood.Store(int64(next - 1))
+		// If this connection fails, start with the next endpoint. The last configured one is followed by the first, so that
+		// a lost connection alone doesn't lead around a load balancer.
+		first = index + 1
+		if first == len(c.endpoints) {
+			first = 0
+		}
+
+		c.lastGood.Store(int64(index))
 		start := time.Now()
 		c.log.InfoContext(ctx, "bus connected", "endpoint", s.Endpoint(), "user", s.User())
 
@@ -302,19 +330,19 @@ func (c *Conn) Dial(ctx context.Context) (*Session, error) {
 	return s, err
 }
 
-// dialRound tries each endpoint once, starting at index at, and returns the first session that opens. It also returns
-// the index at which the next round should start. That is the following endpoint, because another round is only needed
-// after this endpoint has failed.
+// dialRound tries each endpoint once, starting at index at. It returns the first session that opens, and the index of
+// its endpoint.
 func (c *Conn) dialRound(ctx context.Context, at int) (*Session, int, error) {
 	var errs []error
-	for i := range c.endpoints {
-		n := (at + i) % len(c.endpoints)
-		s, err := c.dial(ctx, c.endpoints[n])
+	endpoints := c.allEndpoints()
+	for i := range endpoints {
+		n := (at + i) % len(endpoints)
+		s, err := c.dial(ctx, endpoints[n])
 		if err == nil {
-			return s, n + 1, nil
+			return s, n, nil
 		}
 
-		errs = append(errs, fmt.Errorf("bus at %s: %w", c.endpoints[n], err))
+		errs = append(errs, fmt.Errorf("bus at %s: %w", endpoints[n], err))
 		if ctx.Err() != nil {
 			break
 		}

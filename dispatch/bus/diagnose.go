@@ -52,11 +52,18 @@ type Diagnosis struct {
 }
 
 // Diagnose connects to each endpoint stage by stage: name, TCP, proxy, TLS, login and permission. Stages after a
-// failure are skipped. It logs in by Config.Login only, and ignores Config.NetDial.
+// failure are skipped. It tests fallbacks only until an endpoint works. It logs in by Config.Login only, and ignores
+// Config.NetDial.
 func (c *Conn) Diagnose(ctx context.Context, d Diagnosis) []Check {
 	var all []Check
-	for _, e := range c.endpoints {
+	anyWorks := false
+	for i, e := range c.allEndpoints() {
+		if anyWorks && i >= len(c.endpoints) {
+			break
+		}
+
 		all = append(all, (&probe{Diagnosis: d, c: c, e: e}).run(ctx)...)
+		anyWorks = anyWorks || all[len(all)-1].Result == CheckOK
 	}
 
 	return all

@@ -268,6 +268,8 @@ type Presence struct {
 	Policy PolicyStatus `json:"policy,omitzero"`
 	// Keys lets both sides follow the rotations of the other.
 	Keys KeyStatus `json:"keys"`
+	// Addresses is the digest of the agent's Addresses, which lets the orchestrator send the current ones.
+	Addresses string `json:"addresses,omitempty"`
 	// Position lets the orchestrator notice that it has forgotten orders.
 	Position Position `json:"position,omitzero"`
 }

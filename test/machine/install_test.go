@@ -122,6 +122,7 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 		"tool$/,/^$/s/ok installed/ok half-configured/' /var/lib/dpkg/status")
 	r.paste(piped, 0, "Installing", "other problems", "enrolled as host web1")
 	r.expect("/proc/$(systemctl show -P MainPID muster-agent)/exe version", "muster-agent 1.1.0")
+	r.sh("systemctl stop muster-agent; rm -f /var/lib/muster-agent/addresses.json")
 	r.paste(piped+"--bus amqps://127.0.0.1:1 --wait 1", 1, "has not connected")
 	r.paste(piped+"--uninstall", 0, "removed")
 	r.expect(leftovers+"; cat /home/ann/f", "hello")

@@ -104,7 +104,7 @@ func TestOldAgentContinuesWhenNewOneFails(t *testing.T) {
 		{"#!/bin/sh\necho panic: boom >&2; kill -SEGV $$\n", "2m", "panic: boom"},
 		{"#!/bin/sh\n", "2m", "exited without a response"},
 		{hangs, "1s", "with the cluster within 1s"},
-		{"#!/bin/sh\nexec muster-agent run --bus amqps://127.0.0.1:1\n", "2s", "with the cluster within 2s"},
+		{"#!/bin/sh\nexec muster-agent run --proxy http://127.0.0.1:1\n", "2s", "with the cluster within 2s"},
 		{"#!/bin/sh\ncd /usr/bin; cp muster-agent x; mv x muster-agent; exec muster-agent run\n",
 			"2m", "replaced or removed"},
 	} {

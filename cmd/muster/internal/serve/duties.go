@@ -323,6 +323,10 @@ func (d *duties) dispatch(ctx context.Context, lead *cluster.Lead, n *cluster.No
 		BusCA:         cluster.BusCA,
 		Authenticate:  cluster.Authenticate,
 		RequestEpoch:  lead.RequestEpoch,
+		Addresses: func() []string {
+			_, urls := d.installs(n).addresses()
+			return urls
+		},
 	})
 
 	d.relay.open(work)
