@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"crypto/ecdsa"
 	"crypto/rand"
 	"crypto/tls"
 	"errors"
@@ -201,6 +202,28 @@ func (n *Node) ClusterID() string {
 // BusFingerprint returns the SHA-256 in hex of the authority that agents pin. It is "" until the first leader starts
 // its duties.
 func BusFingerprint(r state.Reader) string { return siteOf(r).Pin }
+
+// InstallKey returns the key that signs the agent's installation script for the commands that were created under the
+// bus CA with that fingerprint. It is derived from the CA, so a command works as long as its token does, and new
+// commands don't trust a replaced CA. The CA's own Ed25519 key would need OpenSSL 3 on every machine.
+func InstallKey(r state.Reader, fingerprint string) (*ecdsa.PrivateKey, error) {
+	row, err := getSealed[busAuthority](r, siteKey)
+	if err != nil {
+		return nil, err
+	}
+
+	all, err := row.all()
+	if err != nil {
+		return nil, err
+	}
+
+	ca := all.Get(fingerprint)
+	if ca == nil {
+		return nil, model.Errorf(model.NotFound, "the cluster has no such CA")
+	}
+
+	return ca.DeriveKey("install.sh")
+}
 
 // BusCA returns the authority that agents pin, and those that it has replaced.
 func BusCA(r state.Reader) model.BusCA { return siteOf(r).BusCA }

@@ -3,8 +3,12 @@
 package deploy
 
 import (
+	"crypto/ecdsa"
+	"crypto/rand"
 	"crypto/sha256"
+	"crypto/x509"
 	_ "embed"
+	"encoding/base64"
 	"fmt"
 	"net/http"
 	"os"
@@ -38,6 +42,10 @@ type Installer struct {
 	// Hubs says that Bus lists the hubs of the current members. The script then asks for them, so that it stays the same
 	// when members change.
 	Hubs bool
+	// CA is the fingerprint of the current bus CA.
+	CA string
+	// Key returns the key that signs the script for the lines that were created under a CA.
+	Key func(ca string) (*ecdsa.PrivateKey, error)
 }
 
 // ValidateURL returns an error unless a URL is safe in a script. It refuses credentials, too.
@@ -79,33 +87,62 @@ func (i Installer) Script() (string, error) {
 // and trust.
 type Enrollment struct{ Token, Discover, Trust string }
 
-// Line returns a one-line shell command that downloads the installation script, verifies its checksum, and runs it to
-// enroll the machine.
+// Line returns a one-line shell command that downloads the installation script, verifies it, and runs it to enroll the
+// machine. The command accepts today's script by its checksum, and the script of any later version by its signature.
+// Only the signature needs OpenSSL, which minimal systems lack.
 func (i Installer) Line(how Enrollment) (string, error) {
 	text, err := i.Script()
 	if err != nil {
 		return "", err
 	}
 
+	key, err := i.Key(i.CA)
+	if err != nil {
+		return "", err
+	}
+
+	public, err := x509.MarshalPKIXPublicKey(key.Public())
+	if err != nil {
+		return "", err
+	}
+
 	flags := "-fsS"
 	if strings.HasPrefix(i.Node, "https:") {
-		flags += "k" // the checksum authenticates the script, also if the machine does not know the node's CA
+		flags += "k" // the line authenticates the script, even if the machine does not know the node's CA
 	}
 
-	run := "MUSTER_ENROLL_TOKEN=" + how.Token + ` sh "$f"`
+	run := "MUSTER_ENROLL_TOKEN=" + how.Token + ` sh "$d/install.sh"`
 	if how.Token == "" {
-		run = `sh "$f" --discover '` + strings.ReplaceAll(how.Discover, "'", `'\''`) + "' --trust " + how.Trust
+		run = `sh "$d/install.sh" --discover '` + strings.ReplaceAll(how.Discover, "'", `'\''`) + "' --trust " + how.Trust
 	}
 
-	return fmt.Sprintf(`(f=$(mktemp) && trap 'rm -f "$f"' EXIT && curl %s '%s/agent/install.sh' -o "$f" && `+
-		`{ echo "%x  $f" | sha256sum -c >/dev/null 2>&1 || `+
-		`! echo 'install.sh has changed and was not run: create a new line' >&2; } && `+
-		`%s --bus '%s')`,
-		flags, i.Node, sha256.Sum256([]byte(text)), run, strings.Join(i.Bus, "' --bus '")), nil
+	download := fmt.Sprintf(`curl %s '%s/agent/install.sh`, flags, i.Node)
+	return fmt.Sprintf(`(d=$(mktemp -d) && trap 'rm -rf "$d"' EXIT && %[1]s' -o "$d/install.sh" && `+
+		`{ echo "%[2]x  $d/install.sh" | sha256sum -c >/dev/null 2>&1 || `+
+		`{ %[1]s.sig?ca=%[3]s' -o "$d/sig" && echo %[4]s | base64 -d >"$d/key" && `+
+		`openssl dgst -sha256 -keyform DER -verify "$d/key" -signature "$d/sig" "$d/install.sh" >/dev/null; } || `+
+		`! echo 'install.sh could not be verified and was not run: install openssl, or create a new line' >&2; } && `+
+		`%[5]s --bus '%[6]s')`,
+		download, sha256.Sum256([]byte(text)), i.CA, base64.StdEncoding.EncodeToString(public),
+		run, strings.Join(i.Bus, "' --bus '")), nil
 }
 
-// ServeHTTP serves the files below /agent/: the installation script, the bus addresses, SHA256SUMS, and the packages
-// that SHA256SUMS lists. None of them is secret, so it requires no authentication.
+// serveSignature responds with the signature of a script, in the format of openssl dgst.
+func (i Installer) serveSignature(w http.ResponseWriter, ca, text string) {
+	key, err := i.Key(ca)
+	if err != nil {
+		http.Error(w, "this node has no key for that line: create a new line", http.StatusNotFound)
+		return
+	}
+
+	digest := sha256.Sum256([]byte(text))
+	signature, _ := ecdsa.SignASN1(rand.Reader, key, digest[:]) // the key is valid, and rand.Reader never fails
+	_, _ = w.Write(signature)
+}
+
+// ServeHTTP serves the files below /agent/: the installation script and its signature, the bus addresses, SHA256SUMS,
+// and the packages that SHA256SUMS lists. None of them is secret, so it requires no authentication. Stored lines depend
+// on the first two paths, and on the script's options.
 func (i Installer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -119,6 +156,8 @@ func (i Installer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the Host header or a configured address is invalid", http.StatusBadRequest)
 	case name == "install.sh":
 		fmt.Fprint(w, text)
+	case name == "install.sh.sig":
+		i.serveSignature(w, r.URL.Query().Get("ca"), text)
 	case name == "bus":
 		fmt.Fprintln(w, strings.Join(i.Bus, "\n"))
 	case name == "SHA256SUMS":

@@ -6,7 +6,10 @@
 package pki
 
 import (
+	"crypto/ecdsa"
 	"crypto/ed25519"
+	"crypto/elliptic"
+	"crypto/hkdf"
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/x509"
@@ -110,6 +113,17 @@ func (a *Authority) CertPEM() []byte { return certPEM(a.cert.Raw) }
 
 // KeyPEM returns the authority's private key as PEM (PKCS 8).
 func (a *Authority) KeyPEM() ([]byte, error) { return keyPEM(a.key) }
+
+// DeriveKey returns a P-256 key for a purpose. It is always the same, and reveals nothing about the authority's key.
+func (a *Authority) DeriveKey(purpose string) (*ecdsa.PrivateKey, error) {
+	scalar, err := hkdf.Key(sha256.New, a.key.Seed(), nil, purpose, sha256.Size)
+	if err != nil {
+		return nil, err
+	}
+
+	scalar[0] >>= 1 // keeps it below the order of the curve
+	return ecdsa.ParseRawPrivateKey(elliptic.P256(), scalar)
+}
 
 // ClusterID returns the id of the authority's cluster.
 func (a *Authority) ClusterID() string { return clusterOf(a.cert) }

@@ -78,7 +78,7 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 	r := startNode(t, "--agent-packages", dist+"/agent")
 	r.pack("1.0.0", dist, filepath.Join(r.bin, "muster-agent"))
 	debs := guest.NewRepo(t)
-	debs.Fetch(t, "curl", "sudo", "rpm")
+	debs.Fetch(t, "curl", "openssl", "sudo", "rpm")
 	debs.Add(t, guest.Deb{
 		Name:    "tool",
 		Version: "1",
@@ -91,7 +91,7 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 
 	r.boot(host)
 	debs.Use(t, r.guest)
-	r.sh("apt-get -q update; apt-get -qy -o Dpkg::Options::=--force-unsafe-io --no-install-recommends install curl sudo rpm")
+	r.sh("apt-get -q update; apt-get -qy -o Dpkg::Options::=--force-unsafe-io --no-install-recommends install curl openssl sudo rpm")
 	r.create(`{"name":"base","packages":[{"name":"tool"}],"users":[{"name":"ann","createHome":true}],"files":[{"name":"f","path":"/home/ann/f","owner":"ann"}]}`, "f", "hello")
 	line := r.createToken("--label", "role=web", "--app", "base")
 	piped := "curl -fsS " + strings.TrimSuffix(r.site.Nodes[0].API(), "/api") + "/agent/install.sh | sh -s -- "
@@ -115,12 +115,11 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 	r.expect("cat /etc/muster-agent/agent.yaml", "# mine\nlog-level: info\nbus: [\""+r.site.Nodes[0].BusURL()+"\"]")
 
 	r.pack("1.1.0", dist, r.compileAgent("1.1.0", runtime.GOARCH))
-	r.paste(line, 1, "install.sh has changed")
 
 	// Another package is half-configured, so apt fails although it installs and removes the agent.
 	r.sh("echo false >> /var/lib/dpkg/info/tool.postinst; sed -i '/^Package: " +
 		"tool$/,/^$/s/ok installed/ok half-configured/' /var/lib/dpkg/status")
-	r.paste(piped, 0, "Installing", "other problems", "enrolled as host web1")
+	r.paste(line, 0, "Installing", "other problems", "enrolled as host web1")
 	r.expect("/proc/$(systemctl show -P MainPID muster-agent)/exe version", "muster-agent 1.1.0")
 	r.sh("systemctl stop muster-agent; rm -f /var/lib/muster-agent/addresses.json")
 	r.paste(piped+"--bus amqps://127.0.0.1:1 --wait 1", 1, "has not connected")

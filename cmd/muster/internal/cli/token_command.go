@@ -131,8 +131,9 @@ func enrollTokenCreate() command {
 		route: "enrolltokens.create",
 		send:  printInstallLine,
 		long: `Create an enrollment token, and print an install command. Run that command as root on each server
-that you want to manage. It downloads install.sh from Muster, verifies its SHA-256 checksum, and
-installs the agent. The command contains the token, so keep it secret. It is shown only once.
+that you want to manage. It downloads install.sh from Muster, verifies it, and installs the agent.
+The command contains the token, so keep it secret. It is shown only once. It works until the token
+expires, but requires openssl on the server if the cluster has been upgraded in the meantime.
 
 Each server becomes a host in the environment, named after its hostname. It gets the labels and
 applications that you pass here, and joins the roles that match it. You can omit --env if there is

@@ -2,6 +2,7 @@ package serve
 
 import (
 	"cmp"
+	"crypto/ecdsa"
 	"crypto/tls"
 	"errors"
 	"net"
@@ -39,10 +40,14 @@ type installs struct {
 	hub     string // likewise; "" with an external broker
 	https   bool
 	members func() []cluster.Member
+	ca      func() string // fingerprint of the current bus CA
+	key     func(ca string) (*ecdsa.PrivateKey, error)
 }
 
 func (m *server) installs(n *cluster.Node) installs {
 	in := installs{cfg: m.cfg, api: m.httpLn.Addr().String(), https: m.pair != nil, members: n.Members}
+	in.ca = func() string { return cluster.BusFingerprint(n.Local()) }
+	in.key = func(ca string) (*ecdsa.PrivateKey, error) { return cluster.InstallKey(n.Local(), ca) }
 	if m.cfg.Bus == "" {
 		in.hub = m.busLn.Addr().String()
 	}
@@ -156,6 +161,8 @@ func (in installs) installer(r *http.Request, address string) deploy.Installer {
 		Dir:  in.cfg.AgentPackages,
 		Node: cmp.Or(publicRoot, scheme+address),
 		Bus:  list(in.cfg.PublicBusURL),
+		CA:   in.ca(),
+		Key:  in.key,
 	}
 
 	switch {

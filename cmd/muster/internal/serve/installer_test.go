@@ -1,6 +1,9 @@
 package serve
 
 import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
 	"net/http"
@@ -17,6 +20,8 @@ func installsOf(cfg config, name string, members int) installs {
 		cfg: cfg,
 		api: "[::]:8000",
 		hub: "[::]:5671",
+		ca:  func() string { return "ca" },
+		key: func(string) (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) },
 		members: func() []cluster.Member {
 			return []cluster.Member{
 				{Name: "n1", ClusterAddr: "n1:8001"},
