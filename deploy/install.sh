@@ -18,6 +18,8 @@ Usage: sh install.sh [OPTION...]      or      curl -fsS NODE/agent/install.sh | 
   --no-start          only install and configure: the agent enrolls at the next boot. For installers and images
   --uninstall         remove the agent with its configuration, keys and state; applications stay
 
+The service keeps using the proxy in HTTPS_PROXY, ALL_PROXY and NO_PROXY: see /etc/muster-agent/environment.
+
 Exit status: 0 done or waiting to be accepted, 1 failed, 64 wrong usage.
 END
 }
@@ -100,14 +102,24 @@ parse_options() {
 	case $trust in '' | *[!A-Za-z0-9._-]*) fail "--trust: specify the fingerprint that muster agent discovery prints, or first-use" 64 ;; esac
 }
 
+# Sets proxy to the lines for the service's environment file, which both systemd and sh must be able to read.
+read_proxy() {
+	proxy=''
+	set -- "${https_proxy:-${HTTPS_PROXY:-}}" "${all_proxy:-${ALL_PROXY:-}}" "${no_proxy:-${NO_PROXY:-}}"
+	[ -n "$1$2" ] || return 0
+	case "$*" in *[\'[:cntrl:]]*) fail "the proxy variables contain a quote or a control character: percent-encode it" 64 ;; esac
+	proxy=$(printf "HTTPS_PROXY='%s'\nALL_PROXY='%s'\nNO_PROXY='%s'" "$@")
+}
+
 # Runs this script again through sudo, which is possible if it is a file.
 become_root() {
 	if ! has sudo || ! grep -qs '^# Installs the Muster agent' "$0"; then
 		fail "run this as root, for example: curl -fsS $node/agent/install.sh | sudo sh"
 	fi
-	[ -n "$token$token_file" ] || exec sudo sh "$0" "$@"
-	[ -z "$token_file" ] || exec sudo sh "$0" "$@" --token-file "$token_file"
-	printf '%s\n' "$token" | sudo sh "$0" "$@" --token-file -
+	# sudo drops the proxy, and would log its password if the variables were named here.
+	[ -n "$token$token_file" ] || exec sudo ${proxy:+-E} sh "$0" "$@"
+	[ -z "$token_file" ] || exec sudo ${proxy:+-E} sh "$0" "$@" --token-file "$token_file"
+	printf '%s\n' "$token" | sudo ${proxy:+-E} sh "$0" "$@" --token-file -
 	exit
 }
 
@@ -233,8 +245,17 @@ set_key() {
 	mv "$config.new" "$config"
 }
 
+# Keeps the other variables of the file. Only root may read it, because a proxy may have a password.
+save_proxy() (
+	umask 077
+	grep -Esv '^(HTTPS|ALL|NO)_PROXY=' "$etc/environment" >"$etc/environment.new" || :
+	printf '%s\n' "$proxy" >>"$etc/environment.new"
+	mv "$etc/environment.new" "$etc/environment"
+)
+
 configure() {
 	mkdir -p "$etc"
+	[ -z "$proxy" ] || save_proxy
 	[ -z "$token" ] || (umask 077 && rm -f "$etc/token" && printf '%s\n' "$token" >"$etc/token")
 	[ -z "$bus" ] || set_key bus "[$bus]"
 	[ -z "$name" ] || set_key name "\"$name\""
@@ -359,6 +380,7 @@ main() {
 	trap 'exit 1' HUP INT TERM
 	node_values
 	parse_options "$@"
+	read_proxy
 	detect_system
 	package=muster-agent-linux-$arch${format:+.$format}
 	[ -n "$uninstall$(checksum "$package")" ] ||

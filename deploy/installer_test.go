@@ -89,3 +89,28 @@ func FuzzValidateURL(f *testing.F) {
 		}
 	})
 }
+
+func TestScriptSavesItsProxyForTheService(t *testing.T) {
+	etc := t.TempDir()
+	file := filepath.Join(etc, "environment")
+	if err := os.WriteFile(file, []byte("GOMEMLIMIT=1GiB\nHTTPS_PROXY=http://old\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+
+	functions := strings.TrimSuffix(script, "{ main \"$@\"; }\n")
+	configure := func(variables string) (string, int) {
+		return shell(functions+"set -euf; unset https_proxy HTTPS_PROXY all_proxy ALL_PROXY no_proxy NO_PROXY\n"+
+			variables+"\netc=$1; parse_options; read_proxy; configure; stat -c %a $etc/environment; cat $etc/environment", etc)
+	}
+
+	const want = "600\nGOMEMLIMIT=1GiB\nHTTPS_PROXY='http://u:$ecret@p:3128'\nALL_PROXY=''\nNO_PROXY='a, b'\n"
+	for _, variables := range []string{`HTTPS_PROXY='http://u:$ecret@p:3128' no_proxy='a, b'`, ""} {
+		if out, _ := configure(variables); out != want {
+			t.Errorf("with the variables %q, the file is:\n%s", variables, out)
+		}
+	}
+
+	if out, code := configure(`https_proxy="http://u:s3cret';id'@p"`); code != 64 || strings.Contains(out, "s3cret") {
+		t.Errorf("a proxy with quotes: status %d: %s", code, out)
+	}
+}

@@ -105,13 +105,18 @@ func withRootHint(err error) error {
 	return err
 }
 
-// useServiceProxy sets the proxy variables of the service's environment file, so that the checks take the route that
-// the service takes.
+// useServiceProxy replaces the shell's proxy variables with those in the service's environment file, so that the checks
+// take the route that the service takes.
 func useServiceProxy(file string) {
+	names := []string{"HTTPS_PROXY", "ALL_PROXY", "NO_PROXY", "https_proxy", "all_proxy", "no_proxy"}
+	for _, name := range names {
+		_ = os.Unsetenv(name) // never fails on Linux
+	}
+
 	data, _ := os.ReadFile(file) // it is optional
 	for line := range strings.Lines(string(data)) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
-		if slices.Contains([]string{"HTTPS_PROXY", "ALL_PROXY", "NO_PROXY"}, strings.ToUpper(name)) {
+		if slices.Contains(names, name) {
 			_ = os.Setenv(name, strings.Trim(value, `"'`)) // systemd ignores an invalid value, too
 		}
 	}

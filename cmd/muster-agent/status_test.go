@@ -46,3 +46,13 @@ func TestDoctorBeforeEnrollmentChangesNothing(t *testing.T) {
 		t.Error("the state directory was created")
 	}
 }
+
+func TestDoctorIgnoresTheProxyOfItsShell(t *testing.T) {
+	t.Setenv("https_proxy", "http://127.0.0.1:1")
+	t.Setenv("NO_PROXY", "other")
+	p := start(t, "doctor", "--config", writeConfig(t, "bus: amqps://224.0.0.1"), "--state", t.TempDir())
+	<-p.done
+	if out := p.out.String(); !strings.Contains(out, "the bus 224.0.0.1") {
+		t.Errorf("doctor takes another route than the service:\n%s", out)
+	}
+}
