@@ -28,7 +28,6 @@ func memberTLS(dir string, id Identity, now func() time.Time) (*tls.Config, erro
 
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
-		ServerName:         bus.ServerName,
 		NextProtos:         []string{bus.OrganizationProtocol + id.OrgID},
 		InsecureSkipVerify: true, // VerifyConnection verifies
 		VerifyConnection: func(cs tls.ConnectionState) error {

@@ -109,7 +109,8 @@ func connect(ctx context.Context, call Call, address string) (net.Conn, error) {
 	}
 
 	config := (&bus.Pin{Digest: call.Request.CA}).Config()
-	config.NextProtos = []string{wire.StreamProtocol}
+	config.ServerName, _, _ = net.SplitHostPort(address) // it was dialed
+	config.NextProtos = []string{bus.Protocol, wire.StreamProtocol}
 	conn := tls.Client(raw, config)
 	if err := negotiate(ctx, conn); err != nil {
 		_ = raw.Close()

@@ -397,6 +397,7 @@ func (c *Conn) startTLS(ctx context.Context, conn net.Conn, e endpoint) (net.Con
 		cfg.ServerName = e.host
 	}
 
+	cfg.NextProtos = append([]string{Protocol}, cfg.NextProtos...)
 	t := tls.Client(conn, cfg)
 	if err := t.HandshakeContext(ctx); err != nil {
 		_ = conn.Close() // the handshake's error is returned

@@ -27,7 +27,6 @@ type Pin struct {
 func (p *Pin) Config() *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
-		ServerName:         ServerName,
 		InsecureSkipVerify: true, // VerifyConnection verifies, since only the digest of the root is known
 		VerifyConnection:   p.verify,
 	}

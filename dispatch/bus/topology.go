@@ -34,13 +34,17 @@ const (
 // leader returns entries through ExchangeOrders. The key is not a valid agent id, so it cannot collide with one.
 const KeyRepeats = "muster.repeats"
 
-// OrganizationProtocol is the prefix of the first ALPN protocol in an agent's TLS hello, and is followed by the id of
+// Protocol is the first ALPN protocol in every TLS hello of an agent. It is never negotiated, and lets a load balancer
+// tell agents from HTTPS clients on the same port.
+const Protocol = "muster"
+
+// OrganizationProtocol is the prefix of the last ALPN protocol in an agent's TLS hello, and is followed by the id of
 // the agent's organization. It is never negotiated and proves nothing. It only selects the queue in which the
 // connection waits for its handshake with an embedded hub.
 const OrganizationProtocol = "muster-organization/"
 
-// ServerName is the name in the certificate of every hub. Agents verify it whatever address they use, so hubs
-// can move and stand behind a load balancer.
+// ServerName is the name in the certificate of every hub. Agents verify it whatever address they use, so hubs can move
+// and stand behind a load balancer. Their TLS hello has the name that they dial instead, because proxies filter by it.
 const ServerName = "bus.muster"
 
 // HubProduct is the product in the properties of an embedded hub. Such a broker replaces the properties of each message

@@ -143,14 +143,15 @@ func (h *Hub) serverTLS(config *tls.Config) *tls.Config {
 	return all
 }
 
-// claimedOrganization returns the organization that a TLS hello names in its first ALPN protocol, or "". Unknown ids
+// claimedOrganization returns the organization that a TLS hello names in its last ALPN protocol, or "". Unknown ids
 // are ignored, because an attacker could otherwise get extra slots by inventing them.
 func (h *Hub) claimedOrganization(protocols []string) string {
 	if len(protocols) == 0 || h.cfg.IsOrganization == nil {
 		return ""
 	}
 
-	if id, ok := strings.CutPrefix(protocols[0], bus.OrganizationProtocol); ok && h.cfg.IsOrganization(id) {
+	id, ok := strings.CutPrefix(protocols[len(protocols)-1], bus.OrganizationProtocol)
+	if ok && h.cfg.IsOrganization(id) {
 		return id
 	}
 
