@@ -54,10 +54,14 @@ type Options struct {
 	Key           ed25519.PrivateKey
 	Types         []resource.Type
 	Version       string        // sent with every heartbeat
+	Schema        uint32        // likewise
 	CheckInterval time.Duration // between checks of a resource without events; 0: DefaultCheckInterval
 	StepTimeout   time.Duration // 0: DefaultStepTimeout
 	Heartbeat     time.Duration // interval; 0: DefaultHeartbeat
 	Disk          journal.Disk  // nil: the real disk
+	// NewWant is resourcetype.NewWant if Types has the built-in types. If it is nil, an unknown attribute fails only its
+	// own step.
+	NewWant func(resourceType string) any
 	// Sensors replaces measured values of the machine's sensors (resource type hosts), for simulated machines.
 	Sensors map[string]any
 	// Refused is called when the bus refuses the agent, as it does after the agent was deleted. An error ends Connect. Nil
@@ -102,6 +106,8 @@ type Agent struct {
 	access       Access
 	keys         *keyring
 	version      string
+	schema       uint32
+	newWant      func(resourceType string) any // may be nil
 	started      time.Time
 	interval     time.Duration
 	stepTimeout  time.Duration
@@ -132,7 +138,9 @@ type Agent struct {
 	journalErr chan error // a broken journal, which ends Run
 	acceptMu   sync.Mutex // makes the fence check and the journal write of an order atomic
 
-	isEmptied atomic.Bool // the last order gave up the last watched resource
+	lastDrop     atomic.Pointer[time.Time] // when the latest message arrived, if it was unreadable
+	hasReadOrder atomic.Bool               // in this process
+	isEmptied    atomic.Bool               // the last order gave up the last watched resource
 
 	causes *cause.Finder // may be nil
 	// lastActive is when the previous agent process last wrote the journal.
@@ -143,6 +151,7 @@ type Agent struct {
 
 	stateDir   string
 	proxy      string
+	addresses  atomic.Pointer[wire.Addresses] // never nil
 	streams    streams
 	netDial    func(ctx context.Context, network, addr string) (net.Conn, error)
 	connected  func(bool)
@@ -168,6 +177,8 @@ func Open(o Options) (*Agent, error) {
 		identity:    o.Identity,
 		access:      o.Access,
 		version:     o.Version,
+		schema:      o.Schema,
+		newWant:     o.NewWant,
 		started:     time.Now(),
 		interval:    o.CheckInterval,
 		stepTimeout: o.StepTimeout,
@@ -180,6 +191,7 @@ func Open(o Options) (*Agent, error) {
 
 	a.stateDir = o.State
 	a.proxy = o.Proxy
+	a.addresses.Store(new(readAddresses(o.State)))
 	a.netDial = o.NetDial
 	a.connected = o.Connected
 	a.orderEnded = o.OrderEnded
@@ -364,7 +376,7 @@ func (a *Agent) stopIfBroken(err error) error {
 func (a *Agent) deliver(envelope []byte) error {
 	kind, err := wire.PeekKind(envelope)
 	if err != nil {
-		a.log.Warn("dropped a message that cannot be read", "error", err)
+		a.drop(kind, err)
 		return nil
 	}
 
@@ -387,10 +399,12 @@ func (a *Agent) deliver(envelope []byte) error {
 		return handle(a, envelope, kind, neverFails(a.executions.Offer))
 	case wire.KindGrant:
 		return handle(a, envelope, kind, neverFails(a.executions.Grant))
+	case wire.KindAddresses:
+		return handle(a, envelope, kind, neverFails(a.handleAddresses))
 	case wire.KindSealingKey:
 		return handle(a, envelope, kind, neverFails(a.keys.follow))
 	default:
-		a.log.Warn("dropped a message of a kind that is not for agents", "kind", kind)
+		a.drop(kind, wire.ErrKind)
 		return nil
 	}
 }
@@ -398,8 +412,14 @@ func (a *Agent) deliver(envelope []byte) error {
 // handle decrypts and verifies a message, and passes its body to f. It logs and drops a message that is not from the
 // agent's organization or that the machine's owner does not allow.
 func handle[T any](a *Agent, envelope []byte, kind wire.Kind, f func(T) error) error {
-	body, err := openPermitted[T](a, envelope, kind)
-	if err != nil {
+	var body T
+	if err := a.keys.open(envelope, kind, &body); err != nil {
+		a.drop(kind, err)
+		return nil
+	}
+
+	a.lastDrop.Store(nil)
+	if err := a.permit(body); err != nil {
 		a.log.Warn("dropped a message", "kind", kind, "error", err)
 		return nil
 	}
@@ -407,13 +427,10 @@ func handle[T any](a *Agent, envelope []byte, kind wire.Kind, f func(T) error) e
 	return f(body)
 }
 
-// openPermitted returns the body of a message, or an error if the agent must not act on it.
-func openPermitted[T any](a *Agent, envelope []byte, kind wire.Kind) (body T, err error) {
-	if err := a.keys.open(envelope, kind, &body); err != nil {
-		return body, err
-	}
-
-	return body, a.permit(body)
+// drop logs a message that the agent can't read. Heartbeats report that until it has read another.
+func (a *Agent) drop(kind wire.Kind, err error) {
+	a.log.Warn("dropped a message that cannot be read", "kind", kind, "error", err)
+	a.lastDrop.Store(new(time.Now()))
 }
 
 func neverFails[T any](f func(T)) func(T) error {
@@ -479,6 +496,8 @@ func (a *Agent) handleOrder(o wire.Order) error {
 		log.Warn("dropped an order for another agent", "for", o.Agent)
 		return nil
 	}
+
+	a.hasReadOrder.Store(true)
 
 	// Expiry is judged by the time in signed messages, because the machine's clock may be wrong.
 	a.clock.advance(o.Epoch, o.Issued)

@@ -162,7 +162,9 @@ func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) err
 	}{
 		{bus.QueueReplies, func(ctx context.Context, m bus.Delivery) bool {
 			from := d.senderOf(m)
-			return d.enqueueMessage(ctx, log, m, from, from.id, func() error { return d.onReply(ctx, l, m.Body) })
+			return d.enqueueMessage(ctx, log, m, from, from.id, func() error {
+				return d.noteReply(from, d.onReply(ctx, l, m.Body))
+			})
 		}},
 		{bus.QueuePresence, func(ctx context.Context, m bus.Delivery) bool { return d.takePresence(ctx, log, l, m) }},
 		{bus.QueueEnrollments, func(ctx context.Context, m bus.Delivery) bool {
@@ -412,16 +414,18 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 	return false, nil
 }
 
-// followHeartbeat records that an agent is connected, and compares its keys, policy and documents with the state.
+// followHeartbeat records that an agent is connected, and compares its keys, policy, addresses and documents with the
+// state.
 func (d *Dispatcher) followHeartbeat(ctx context.Context, l *link, a *model.Agent, hb verifiedHeartbeat) {
 	p := hb.Presence
 	d.checkPosition(a, p.Position)
-	p.Problem = cmp.Or(d.exchangeKeys(ctx, l, a, reportedKeys{p.Keys, hb.signing}), p.Problem)
+	p.Problem = cmp.Or(d.exchangeKeys(ctx, l, a, reportedKeys{p.Keys, hb.signing}), p.Problem, d.dropProblem(p))
 	if d.presence.markSeen(a.ID, l.name, p, time.Now()) {
 		d.wakeOutbox(a.ID)
 	}
 
 	d.policies.noteHeartbeat(a.ID, p)
+	d.sendAddresses(ctx, l, a, p.Addresses)
 	d.requestNative(ctx, l, a, wire.CommandFacts, p.Inventory.Facts)
 	d.requestNative(ctx, l, a, wire.CommandPackages, p.Inventory.Packages)
 	d.requestNative(ctx, l, a, wire.CommandCommands, p.Inventory.Commands)
@@ -429,14 +433,30 @@ func (d *Dispatcher) followHeartbeat(ctx context.Context, l *link, a *model.Agen
 	d.requestNative(ctx, l, a, wire.CommandSources, p.Inventory.Sources)
 }
 
+// sendAddresses sends an agent the current addresses of the bus, unless they have the digest in its heartbeat. If the
+// message is lost, the next heartbeat causes another.
+func (d *Dispatcher) sendAddresses(ctx context.Context, l *link, a *model.Agent, digest string) {
+	current := d.addresses.Load()
+	if current == nil || current.Digest() == digest {
+		return
+	}
+
+	// Publishing must not delay other heartbeats. A separate key keeps the outbox from waiting for this work.
+	d.work.add(ctx, sender{a.OrgID, a.ID}, "addresses "+a.ID, 0, func(done func()) {
+		defer done()
+		body, err := d.seal(d.cfg.Store.Local(), a, wire.KindAddresses, current)
+		if err != nil {
+			d.log.Log(ctx, d.levelFor(a.ID), "cannot encode the addresses", "agent", a.ID, "error", err)
+		} else if err := l.publish(ctx, a.ID, body); err != nil {
+			d.log.Debug("addresses not published yet", "agent", a.ID, "error", err)
+		}
+	})
+}
+
 // onReply passes a message from the queue of agents' replies to the handler for its kind. The kind is read without
 // verification, and each handler then decrypts the message and checks its signature. The returned error decides whether
 // the message is requeued or dropped (see settle).
 func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
-	if len(data) == 0 { // an agent is testing its connection with bus.ProbeAgent
-		return nil
-	}
-
 	kind, err := wire.PeekKind(data)
 	if err != nil {
 		return err
@@ -468,7 +488,7 @@ func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
 		d.noteActivity(l, agent.ID)
 		return nil
 	default:
-		return fmt.Errorf("unexpected %q in the queue of replies", kind)
+		return fmt.Errorf("%w: %.32q in the queue of replies", wire.ErrKind, kind)
 	}
 }
 

@@ -53,6 +53,7 @@ type rig struct {
 	trusted   string // address for the orchestrator's connections
 	listen    func(network, addr string) (net.Listener, error)
 	dial      dialFunc
+	addresses atomic.Pointer[[]string] // of the bus, for agents; nil: none are sent
 	term      uint64
 	heartbeat time.Duration // interval
 	probe     time.Duration // interval; 0: the default
@@ -199,8 +200,15 @@ func (r *rig) startDispatch() {
 		store = r.store
 	}
 
+	var addresses func() []string
+	if r.addresses.Load() != nil {
+		addresses = func() []string { return *r.addresses.Load() }
+	}
+
 	d := dispatch.New(dispatch.Config{
+		Addresses:    addresses,
 		Term:         r.term,
+		Version:      "0.2.0",
 		RequestEpoch: r.requestedEpoch.Store,
 		Authenticate: func(_ state.Reader, text string) ([]byte, error) {
 			sum := sha256.Sum256([]byte(text))

@@ -52,11 +52,18 @@ type Diagnosis struct {
 }
 
 // Diagnose connects to each endpoint stage by stage: name, TCP, proxy, TLS, login and permission. Stages after a
-// failure are skipped. It logs in by Config.Login only, and ignores Config.NetDial.
+// failure are skipped. It tests fallbacks only until an endpoint works. It logs in by Config.Login only, and ignores
+// Config.NetDial.
 func (c *Conn) Diagnose(ctx context.Context, d Diagnosis) []Check {
 	var all []Check
-	for _, e := range c.endpoints {
+	anyWorks := false
+	for i, e := range c.allEndpoints() {
+		if anyWorks && i >= len(c.endpoints) {
+			break
+		}
+
 		all = append(all, (&probe{Diagnosis: d, c: c, e: e}).run(ctx)...)
+		anyWorks = anyWorks || all[len(all)-1].Result == CheckOK
 	}
 
 	return all
@@ -258,17 +265,3 @@ type handshakeError struct {
 }
 
 func (e *handshakeError) Unwrap() error { return e.error }
-
-// ProbeAgent checks that an agent has its queue and may publish. It takes no message from the queue, and publishes an
-// empty one, which the orchestrator ignores.
-func ProbeAgent(ctx context.Context, s *Session, id string) error {
-	err := s.call(ctx, func(ch *amqp.Channel) error {
-		_, err := ch.QueueDeclarePassive(AgentQueue(id), true, false, false, false, nil)
-		return err
-	})
-	if err != nil {
-		return fmt.Errorf("queue %s: %w", AgentQueue(id), err)
-	}
-
-	return s.Publish(ctx, ExchangeAgents, RoutingKey(id, TopicReply), true, nil)
-}

@@ -315,6 +315,7 @@ func (d *duties) dispatch(ctx context.Context, lead *cluster.Lead, n *cluster.No
 		Term:          lead.Term,
 		Store:         leaderStore{lead, n},
 		Hubs:          hubs,
+		Version:       d.cfg.version,
 		Log:           d.log.With("part", "dispatch", "term", lead.Term),
 		OrderTTL:      d.cfg.Changes.Expiry,
 		AgentPackages: d.cfg.AgentPackages,
@@ -322,6 +323,10 @@ func (d *duties) dispatch(ctx context.Context, lead *cluster.Lead, n *cluster.No
 		BusCA:         cluster.BusCA,
 		Authenticate:  cluster.Authenticate,
 		RequestEpoch:  lead.RequestEpoch,
+		Addresses: func() []string {
+			_, urls := d.installs(n).addresses()
+			return urls
+		},
 	})
 
 	d.relay.open(work)
