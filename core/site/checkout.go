@@ -52,7 +52,7 @@ func OpenCheckout(ctx context.Context, dir string) (*Checkout, error) {
 		return nil, err
 	}
 
-	changes, err := c.git(ctx, "status", "--porcelain", "--untracked-files=normal", "--", ".", ":!"+stateDir)
+	changes, err := c.changes(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -68,6 +68,12 @@ func OpenCheckout(ctx context.Context, dir string) (*Checkout, error) {
 	}
 
 	return c, nil
+}
+
+// changes lists the site's files with uncommitted changes. excluded has the pathspecs of additional files to ignore.
+func (c *Checkout) changes(ctx context.Context, excluded ...string) (string, error) {
+	args := []string{"status", "--porcelain", "--untracked-files=normal", "--", ".", ":!" + stateDir}
+	return c.git(ctx, append(args, excluded...)...)
 }
 
 // git runs git in the directory, and returns its output without surrounding white space.

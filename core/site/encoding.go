@@ -49,6 +49,7 @@ func (t *Tree) Encode(contents Contents) (objects []model.SiteObject) {
 			OnlyNamed:   o.onlyNamed,
 			RenamedFrom: o.renamedFrom,
 			Source:      o.source,
+			Lock:        o.lock,
 		}
 
 		if o.unmasked != nil {
@@ -135,6 +136,7 @@ func (o *Object) decode(encoded model.SiteObject) (err error) {
 	o.onlyNamed = encoded.OnlyNamed
 	o.renamedFrom = encoded.RenamedFrom
 	o.source = encoded.Source
+	o.lock = encoded.Lock
 	for name, entries := range encoded.Trees {
 		o.trees[name] = &filetree.Tree{Entries: entries}
 	}
@@ -201,6 +203,8 @@ func (o *Object) checkDeclared() error {
 		return errors.New(unused[0])
 	case len(items(o.Doc, "settings")) < len(settings):
 		return errors.New("each setting needs a key of its own")
+	case o.lock.Digest != "" && !o.isFromLibrary():
+		return errors.New("only a library application with onlyNamed and copyOf can have a lock: omit it")
 	case o.wantsMachine && o.Type.Name != "host", o.usesDefaults && o.Type.Name != "platform",
 		o.renamedFrom != "" && !isRenamable(o.Type), len(o.trees) > 0 && o.Type.Name != "application", o.unmasked != nil:
 		return errors.New("one of machine, defaults, renamedFrom, trees and unmasked does not apply to it: omit that")

@@ -55,6 +55,11 @@ func (h Hotfix) changedUnits() map[unit]bool {
 				changed[unit{path: machineOf(o).home}] = true
 			}
 
+			// The client may have the same document for both, although the server will keep its copy for one.
+			if o.lock.Digest != other.lock.Digest {
+				changed[unit{path: o.home}] = true
+			}
+
 			for _, f := range diffObject(o, other) {
 				changed[unitOf(o.home, f)] = true
 			}

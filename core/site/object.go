@@ -28,6 +28,8 @@ type Object struct {
 	digests  map[string]string // of the contents that a request names, by their paths in Contents
 	unmasked *ordered.Object   // a server's Doc with the secrets that the caller may see; nil if Doc has no masks
 	source   string            // file and line in a site
+	// lock is the entry of a library application in the site's lock file, or zero.
+	lock model.LibraryVersion
 	// whole means that Doc is complete, so fields that it omits are cleared on the server.
 	whole bool
 	// onlyNamed means that a site declares none of the object's own fields, although it may declare settings and children.
@@ -101,6 +103,7 @@ type Tree struct {
 	Organization string
 	Site         string          // name of the site that it is from, or ""
 	Dir          string          // directory of that site
+	Lock         Lock            // of that site
 	Objects      []*Object       // in the order of creation
 	Declarations []Declaration   // of a site, with each owner before its objects
 	secrets      secretFiles     // nil unless it is an export with secrets
@@ -142,6 +145,7 @@ func (t *Tree) Only(paths ...string) *Tree {
 		Organization: t.Organization,
 		Site:         t.Site,
 		Dir:          t.Dir,
+		Lock:         t.Lock,
 		whole:        t.all(),
 		complete:     maps.Clone(t.complete),
 	}

@@ -282,7 +282,7 @@ func (r *siteReader) assemble() (*yamldoc.Node, error) {
 	}
 
 	r.addLibrary(top)
-	return top, nil
+	return top, r.readLock()
 }
 
 // addTopLevelFile handles an entry next to muster.yaml. A file KEY.yaml provides the value for one of the top-level

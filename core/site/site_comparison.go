@@ -29,7 +29,8 @@ type Comparison struct {
 	next        sites.Ownership
 }
 
-// Compare compares a site with the organization. It returns an Invalid or TooLarge error for a bad request.
+// Compare compares a site with the organization. It returns an Invalid or TooLarge error for a bad request, and a
+// Conflict error if the locked version of a library application is not available.
 //
 // A content counts as missing unless an object that the site declares has it now. The organization stores other
 // contents too, such as rendered files, and admitting that would confirm a guess at the secrets in them.
@@ -50,20 +51,30 @@ func (org Organization) Compare(req model.SiteRequest) (*Comparison, error) {
 	}
 
 	c.result.Missing, err = fillContents(slices.Concat(local.Objects, base.Objects), l.contents, req.Contents)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case len(c.result.Missing) > 0:
-		c.Refusal = model.Errorf(model.Conflict, "the request lacks the content with the digest %.64q, which may have "+
-			"changed on the server; nothing was done: compare the site again", c.result.Missing[0])
-	case req.Hotfix != "":
-		c.compareHotfix(Hotfix{Base: base, Edited: local}, l.tree.withRenames(local))
-	default:
-		server := l.tree.withRenames(local).Only(req.Only...)
-		c.compare(local, server)
-		c.planOwnership(local, server)
 	}
 
+	if len(c.result.Missing) > 0 {
+		c.Refusal = model.Errorf(model.Conflict, "the request lacks the content with the digest %.64q, which may have "+
+			"changed on the server; nothing was done: compare the site again", c.result.Missing[0])
+		return c, nil
+	}
+
+	server := l.tree.withRenames(local).Only(req.Only...)
+	if err := c.keepLockedCopies(local, server); err != nil {
+		return nil, err
+	}
+
+	if req.Hotfix != "" {
+		// If the environment lacks a version that the base has locked, compareHotfix has a better error.
+		_ = c.keepLockedCopies(base, server)
+		c.compareHotfix(Hotfix{Base: base, Edited: local}, server)
+		return c, nil
+	}
+
+	c.compare(local, server)
+	c.planOwnership(local, server)
 	return c, nil
 }
 
@@ -94,6 +105,7 @@ func decodeRequest(org string, req model.SiteRequest) (local, base *Tree, err er
 // CompareWithNothing returns the comparison of a site with an organization that does not exist yet.
 func CompareWithNothing(local *Tree) model.SiteComparison {
 	c := &Comparison{}
+	c.Refusal = c.keepLockedCopies(local, &Tree{})
 	c.compare(local, &Tree{})
 	return c.describe(nil)
 }

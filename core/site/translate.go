@@ -104,6 +104,9 @@ func (r *siteReader) addTranslated(top *yamldoc.Node, owner *Object, t model.Typ
 	o.onlyNamed = r.isOnlyNamed(o, n)
 	o.renamedFrom = n.Get(keyRenamedFrom).Text()
 	r.nodes[o] = n
+	if o.isFromLibrary() {
+		o.lock = r.tree.Lock[name]
+	}
 
 	// These fields can be percentages, so the API takes them as strings.
 	numberAsString(o.Doc.Get("waves"), "batch")

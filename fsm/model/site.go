@@ -60,8 +60,18 @@ type SiteObject struct {
 	RenamedFrom string `json:"renamedFrom,omitempty"` // the earlier name of an application, environment or role
 	Source      string `json:"source,omitempty"`      // file and line, for error messages
 
+	// Lock is the version of a library application that the site needs. If Document is another version, the
+	// organization's copy must be that version, and stays. Without Lock, any unedited copy stays.
+	Lock LibraryVersion `json:"lock,omitzero"`
+
 	// Unmasked is the document with its secrets. Only an export with secrets has it.
 	Unmasked json.RawMessage `json:"unmasked,omitempty" readonly:"true"`
+}
+
+// LibraryVersion identifies a version of a library application.
+type LibraryVersion struct {
+	Digest string `json:"digest" yaml:"digest"`                     // the part of a copy's copyOf after the @
+	Muster string `json:"muster,omitempty" yaml:"muster,omitempty"` // a version of Muster whose library has it, if known
 }
 
 // SiteExport is an organization in the form of a site.

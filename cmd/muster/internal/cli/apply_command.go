@@ -49,6 +49,9 @@ The server records the Git commit with its author and subject. It refuses a chec
 contain the site's last applied commit, because applying it would undo that commit. Outside Git, the
 file .muster/base records which applies the directory includes.
 
+The file muster.lock records the version of each library application, so that upgrading muster
+changes no host. The command adds missing entries, and muster library upgrade changes one.
+
 An environment with promoteFrom receives shared changes only through muster promote. To fix only
 that environment, create a branch from the commit that it runs, commit the fix, and pass --hotfix.
 
@@ -145,7 +148,12 @@ func applySite(s *session, c *comparison) error {
 		s.note("%s", output.OneLine("The site "+c.local.Site+" has no changes to apply."))
 	}
 
-	return sendSite(s, c)
+	if err := sendSite(s, c); err != nil || s.on("dry-run") {
+		return err
+	}
+
+	addLockEntries(s, c.local)
+	return nil
 }
 
 // rememberApply records in a site's directory that it includes an apply. A commit needs no such record.

@@ -121,6 +121,8 @@ func newComparison(s *session, dir string, secrets secretMode) (c *comparison, e
 		return nil, err
 	}
 
+	c.checkout.Source.Dirty = c.checkout.Source.Dirty && !hasOnlyAddedLockEntries(s, c)
+
 	records, err := s.cl.ListSites(s.ctx, c.local.Organization)
 	c.newOrganization = model.CodeOf(err) == model.NotFound
 	if err != nil && !c.newOrganization {

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/library"
 )
@@ -73,7 +74,10 @@ application to a role or install it on one host.`,
 				long: `Show how your copy of an application differs from the server's library, replace the copy, and roll
 the change out to its hosts. The copy keeps its name, its drift mode and all settings.
 
-If you have edited the copy, the upgrade is refused unless you pass --force.`,
+If you have edited the copy, the upgrade is refused unless you pass --force.
+
+In a site's directory, the command instead shows how your copy differs from this program's library,
+and records that version in muster.lock. Nothing else changes until you apply the site.`,
 				example: "  muster library upgrade nginx --dry-run\n" +
 					"  muster library upgrade nginx --batch 10%",
 				flags: func(f *pflag.FlagSet) { f.Bool("force", false, "upgrade even if that overwrites your edits") },
@@ -183,9 +187,14 @@ func writeCopy(s *session, op client.Op, format string) error {
 }
 
 // updateFromLibrary replaces the organization's copy of a library application with the version that the server ships.
-// If the output is a table and the copy is edited or outdated, it prints the diff first.
+// If the output is a table and the copy is edited or outdated, it prints the diff first. In a site, it updates the lock
+// instead.
 func updateFromLibrary(s *session, op client.Op) error {
 	org := op.Params["org"]
+	if site.IsSite(".") {
+		return upgradeLock(s, org, s.args[0])
+	}
+
 	op.Body = spec.Pull{ForceUpdate: s.on("force")}
 	old, err := s.cl.GetLibraryCopy(s.ctx, org, s.args[0])
 	if err != nil {
@@ -202,11 +211,6 @@ func updateFromLibrary(s *session, op client.Op) error {
 		return writeCopy(s, op, "Application %s already matches the library")
 	}
 
-	have, err := s.cl.GetApplication(s.ctx, org, old.Name, client.WithContents(true), client.WithObfuscate(true))
-	if err != nil {
-		return err
-	}
-
 	latest, err := s.cl.GetLibraryApplication(s.ctx, old.Published)
 	if err != nil {
 		return err
@@ -217,11 +221,25 @@ func updateFromLibrary(s *session, op client.Op) error {
 		return err
 	}
 
+	if err := printLibraryDiff(s, org, old.Name, want); err != nil {
+		return err
+	}
+
+	return writeCopy(s, op, "Upgraded application %s from the library")
+}
+
+// printLibraryDiff prints the diff from the organization's application to a version from the library.
+func printLibraryDiff(s *session, org, name string, want model.Application) error {
+	have, err := s.cl.GetApplication(s.ctx, org, name, client.WithContents(true), client.WithObfuscate(true))
+	if err != nil {
+		return err
+	}
+
 	for line := range strings.Lines(library.Diff(have, want)) {
 		if _, err := fmt.Fprintln(s.out.W, output.OneLine(strings.TrimSuffix(line, "\n"))); err != nil {
 			return err
 		}
 	}
 
-	return writeCopy(s, op, "Upgraded application %s from the library")
+	return nil
 }
