@@ -22,6 +22,7 @@ const sessionLife = 12 * time.Hour
 func accountEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"account.verify": {secrets: holdsSecrets, audit: auditsItself, takesCode: true, run: verifyAccount},
+		"version.show":   {secrets: noSecrets, read: showVersion},
 		"account.show": {
 			secrets: noSecrets,
 			read: withCaller(func(c *call, r state.Reader, user *model.UserRow) (any, error) {

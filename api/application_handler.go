@@ -1,10 +1,14 @@
 package api
 
 import (
+	"reflect"
+
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/library"
 )
@@ -25,6 +29,7 @@ func applicationEndpoints() map[string]endpoint {
 			doc := document.Application(r, row, c.showOptions(at.permissions))
 			if c.route.Name == "applications.show" && c.flag("contents", false) && at.permissions.Has(model.PermView) {
 				document.AddContents(r, row, &doc)
+				doc = withoutUnknownFields(doc)
 			}
 
 			// For a copy of a built-in library application, set the fields by which ComodIT's client offers an update. Origin
@@ -156,4 +161,13 @@ func parameterEndpoints() map[string]endpoint {
 				return nil, orchestrate.DeleteParameter(tx, owner.orgID, owner.objectID, c.params["param"])
 			})),
 	}
+}
+
+// withoutUnknownFields removes the fields that have no effect, so that an editor can't mistake them for newer ones.
+func withoutUnknownFields(app model.Application) model.Application {
+	// The application was decoded before, and removing fields can't make it invalid.
+	doc, _ := ordered.DecodeObject(model.ToJSON(app))
+	spec.DropUnknownFields(reflect.TypeOf(app), doc)
+	app, _ = model.Decode[model.Application](model.ToJSON(doc))
+	return app
 }

@@ -263,6 +263,12 @@ func (s *Server) authenticationMiddleware(g *gin.Context) {
 		return
 	}
 
+	// The error names the server's version, which only authenticated callers may know.
+	if err := checkCLIVersion(c); err != nil {
+		abort(g, err)
+		return
+	}
+
 	c.setStateHeaders(view.Epoch(), view.Index())
 	c.view = view.WithAdmission(c.admit)
 }

@@ -129,6 +129,9 @@ type Config struct {
 	// IsCopy reports whether the cluster was restored as a copy of another. It may be nil.
 	IsCopy func() bool
 
+	// Version is the version of this program. If it is not a release's, the command line may have any version.
+	Version string
+
 	// Hooks runs webhooks for callers; nil: the route returns 503.
 	Hooks Hooks
 

@@ -58,6 +58,10 @@ type Config struct {
 	// Waves holds query parameters that are added to every mutating request: batch, max_failures, canary, check, soak, at
 	// and emergency.
 	Waves url.Values
+	// Strict is like the option Strict for every request, except for Do and Modify, which pass documents through.
+	Strict bool
+	// CLIVersion is the version of Muster's command line. Other programs leave it empty.
+	CLIVersion string
 	// Warn gets the warnings of a response. It may be nil, and may be called concurrently.
 	Warn func(warnings []string)
 	// Revision gets the number of the revision that a request has created. It may be nil, and may be called concurrently.
@@ -136,7 +140,8 @@ type Op struct {
 	// Password is the caller's own password. A session must send it to change an account's credentials.
 	Password string
 
-	header http.Header // additional headers
+	header        http.Header // additional headers
+	passesThrough bool        // Config.Strict does not apply
 }
 
 // response is a successful HTTP response whose body has been read.
@@ -478,8 +483,12 @@ func (c *Client) roundTrip(
 
 	// Let the server store a request that must wait for approval or for its time, instead of rejecting it.
 	req.Header.Set("Prefer", spec.PreferAsync)
-	if op.Strict {
+	if op.Strict || (c.cfg.Strict && !op.passesThrough) {
 		req.Header.Add("Prefer", spec.PreferStrict)
+	}
+
+	if c.cfg.CLIVersion != "" {
+		req.Header.Set(spec.HeaderCLIVersion, c.cfg.CLIVersion)
 	}
 
 	c.authorize(req, op.Code)
@@ -597,7 +606,7 @@ func (c *Client) DoUpload(ctx context.Context, method, path, filename string, co
 
 func (c *Client) doPath(ctx context.Context, method, path string, body []byte, contentType string) ([]byte, error) {
 	// The slash keeps the path from extending the server's name, which would send the credentials elsewhere.
-	resp, err := c.once(ctx, method, "/"+strings.TrimLeft(path, "/"), body, contentType, "", Op{})
+	resp, err := c.once(ctx, method, "/"+strings.TrimLeft(path, "/"), body, contentType, "", Op{passesThrough: true})
 	c.reportRevision(resp.header)
 	c.warn(resp.header)
 	return resp.body, err

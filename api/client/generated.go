@@ -4956,6 +4956,13 @@ func (c *Client) GetAccount(ctx context.Context, opts ...Option) (spec.Account, 
 	return result[spec.Account](ctx, c.request("account.show", "", opts))
 }
 
+// GetVersion returns the version of Muster that the responding node runs.
+//
+//	GET /version
+func (c *Client) GetVersion(ctx context.Context, opts ...Option) (spec.ServerVersion, error) {
+	return result[spec.ServerVersion](ctx, c.request("version.show", "", opts))
+}
+
 // ListSessions returns the caller's sessions.
 //
 //	GET /account/sessions

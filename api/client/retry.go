@@ -71,6 +71,7 @@ const maxModify = time.Minute
 // change, and sends the result with update. If someone else changed the object in between, it starts over for up to a
 // minute, so change may be called many times. Both operations must have the same path.
 func Modify[T any](ctx context.Context, c *Client, show, update Op, change func(old T) (body any, err error)) error {
+	update.passesThrough = true
 	for start := time.Now(); ; {
 		var old T
 		tag, err := c.CallTagged(ctx, show, &old)

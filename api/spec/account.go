@@ -16,6 +16,15 @@ func account() []Section {
 				Doc:      "returns the caller's account and permissions.",
 			},
 			{
+				Name:     "version.show",
+				Method:   GET,
+				Path:     "/version",
+				Status:   200,
+				Response: jsonOf[ServerVersion](),
+				Func:     "GetVersion",
+				Doc:      "returns the version of Muster that the responding node runs.",
+			},
+			{
 				Name:     "account.sessions.list",
 				Method:   GET,
 				Path:     "/account/sessions/",

@@ -131,6 +131,15 @@ const HeaderIdempotencyKey = "Idempotency-Key"
 // have no effect. Without it, the response has a HeaderWarning for each such part.
 const PreferStrict = "handling=strict"
 
+// HeaderCLIVersion is the header in which Muster's command line sends its version. The server refuses changes from a
+// version that it no longer supports.
+const HeaderCLIVersion = "X-Muster-Cli-Version"
+
+// ServerVersion identifies the program of the node that responds.
+type ServerVersion struct {
+	Version string `json:"version"` // such as 0.1.0
+}
+
 // HeaderPassword is the header in which a session sends its user's password, percent-encoded, to change how an account
 // logs in.
 const HeaderPassword = "X-Muster-Password"

@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"maps"
 	"path"
+	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/ordered"
@@ -72,10 +74,17 @@ func (t *Tree) Encode(contents Contents) (objects []model.SiteObject) {
 }
 
 // DecodeExport returns the tree of an exported organization. Names become paths, so it doesn't trust the server.
+// It returns an Invalid error for a field from a newer version, which a site could not express.
 func DecodeExport(org string, export model.SiteExport) (*Tree, error) {
 	tree, err := decode(org, export.Objects)
 	if err != nil {
 		return nil, err
+	}
+
+	for _, o := range tree.Objects {
+		if err := spec.CheckKnownFields(o.Title(), reflect.TypeOf(o.Type.New()), o.Doc); err != nil {
+			return nil, err
+		}
 	}
 
 	missing, err := fillContents(tree.Objects, Contents{}, export.Contents)

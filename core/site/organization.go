@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"encoding/json"
 	"maps"
+	"reflect"
 	"slices"
 
 	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
@@ -34,6 +36,11 @@ func (org Organization) Export(withSecrets bool) (export model.SiteExport, err e
 	l := &loader{Organization: org, unmasks: withSecrets}
 	if err := l.load(); err != nil {
 		return export, err
+	}
+
+	for _, o := range l.tree.Objects {
+		spec.DropUnknownFields(reflect.TypeOf(o.Type.New()), o.Doc)
+		spec.DropUnknownFields(reflect.TypeOf(o.Type.New()), cmp.Or(o.unmasked, o.Doc))
 	}
 
 	export.Objects = l.tree.Encode(l.contents)

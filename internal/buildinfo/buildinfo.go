@@ -3,6 +3,7 @@ package buildinfo
 
 import (
 	"cmp"
+	"fmt"
 	"runtime/debug"
 	"strings"
 )
@@ -20,4 +21,11 @@ func moduleVersion(info *debug.BuildInfo) string {
 	}
 
 	return strings.TrimPrefix(info.Main.Version, "v")
+}
+
+// Series returns the major and minor number of a version such as 0.2.1 or v0.2.1-3-gabc. It returns false for a build
+// that doesn't descend from a release, such as dev, a commit's hash or 0.0.0-TIME-HASH.
+func Series(version string) (major, minor int, ok bool) {
+	_, err := fmt.Sscanf(strings.TrimPrefix(version, "v"), "%d.%d.", &major, &minor)
+	return major, minor, err == nil && major+minor > 0
 }

@@ -155,10 +155,10 @@ func newComparison(s *session, dir string, secrets secretMode) (c *comparison, e
 // siteOptions returns the options of the request that applies a site, and of its dry run.
 func siteOptions(s *session) []client.Option {
 	if s.on("no-repair") {
-		return []client.Option{client.Strict(), client.WithNoRepair(true)}
+		return []client.Option{client.WithNoRepair(true)}
 	}
 
-	return []client.Option{client.Strict()}
+	return nil
 }
 
 // requestPlan sets c.plan and c.refusal. It returns an error if the site could not even be compared.
@@ -191,7 +191,7 @@ func (c *comparison) requestPlan(s *session) error {
 // tryOnServer adds the contents that the server lacks to the request, and sends it as a dry run.
 func (c *comparison) tryOnServer(s *session) error {
 	org := c.local.Organization
-	compared, err := s.cl.Direct().CompareSite(s.ctx, org, c.request, client.Strict())
+	compared, err := s.cl.Direct().CompareSite(s.ctx, org, c.request)
 	if err != nil {
 		return err
 	}

@@ -196,6 +196,8 @@ func (s *session) usesLogin() bool { return !s.hasAPIKey() && s.connectionValue(
 
 func (s *session) newClient(cfg client.Config) (*client.Client, error) {
 	cfg.HTTP = s.http
+	cfg.Strict = true
+	cfg.CLIVersion = s.cmd.Root().Version
 	if cfg.URL == "" {
 		cfg.URL = defaultAPI
 	}

@@ -333,7 +333,7 @@ func siteLines(lines map[string]string, file string) {
 		"enrolltokens.create": "token create --env e", "events.list": "events --all-orgs",
 		"organizations.events.list": "events",
 		"account.signin_code":       "web", "account.show": "account show", "account.sessions.list": "account show --sessions",
-		"account.sessions.delete": "account revoke x",
+		"account.sessions.delete": "account revoke x", "version.show": "version",
 		"account.sessions.create": "login --user u --password-file " + file, "account.totp.begin": "account mfa begin",
 		"account.totp.confirm": "account mfa confirm", "account.totp.delete": "account mfa off",
 		"account.register": "account register x --email m --new-password-file " + file, "account.confirm": "account confirm",

@@ -9,11 +9,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"runtime"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model"
@@ -115,7 +117,6 @@ func (n noun) send(s *session, op client.Op, text []byte) error {
 	}
 
 	op.Body = fields
-	op.Strict = true
 	return command{columns: n.columns}.print(s, op)
 }
 
@@ -188,10 +189,6 @@ func (n noun) elsewhere() []string {
 // editable converts an object's JSON document to the YAML that the user edits. It omits the fields that the server
 // sets, and those that an update ignores.
 func (n noun) editable(doc json.RawMessage) ([]byte, error) {
-	if n.Name == "application" {
-		return applicationYAML(doc)
-	}
-
 	o, err := ordered.DecodeObject(output.WithGroupLabels(doc))
 	if err != nil {
 		return nil, fmt.Errorf("reading the document: %w", err)
@@ -199,6 +196,15 @@ func (n noun) editable(doc json.RawMessage) ([]byte, error) {
 
 	for _, f := range n.uneditable() {
 		o.RemoveValueForKey(f)
+	}
+
+	// An application's short forms omit unknown fields. Other objects keep them.
+	if n.Name == "application" {
+		if err := spec.CheckKnownFields("the application", reflect.TypeOf(n.New()), o); err != nil {
+			return nil, err
+		}
+
+		return applicationYAML(doc)
 	}
 
 	b, err := json.Marshal(o)

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"encoding/json"
 	"slices"
 	"strconv"
 
@@ -109,28 +110,30 @@ func environmentGates(s *session) error {
 		return err
 	}
 
-	var env model.Environment
+	env := struct {
+		Gates json.RawMessage `json:"gates"`
+	}{Gates: json.RawMessage("{}")}
 	if err := s.cl.Call(s.ctx, op, &env); err != nil {
 		return err
 	}
 
-	gates, changed, err := changedGates(s, env.Gates)
-	if err != nil {
-		return err
-	}
+	if hasGateFlags(s) {
+		gates, err := changedGates(s, env.Gates)
+		if err != nil {
+			return err
+		}
 
-	if changed {
 		op.Name = "environments.update"
 		op.Body = map[string]any{"gates": gates}
 
-		// Decode into an empty value, or fields that the update removed would keep their old values.
-		env = model.Environment{}
+		// The response omits the gates if the update has removed the last one.
+		env.Gates = json.RawMessage("{}")
 		if err := s.cl.Call(s.ctx, op, &env); err != nil {
 			return err
 		}
 	}
 
-	return s.out.PrintOne(model.ToJSON(env.Gates),
+	return s.out.PrintOne(env.Gates,
 		output.Columns("APPROVAL ABOVE", "approvalAbove", "MAX HOSTS", "maxHosts", "WINDOWS", "windows"))
 }
 
@@ -147,16 +150,21 @@ func gateFlags(f *pflag.FlagSet) {
 }
 
 // changedGates returns an environment's gates (its rules for approvals, maintenance windows and concurrent hosts),
-// updated with --approval-above, --max-hosts and --window. The value "none" removes a gate. changed reports whether any
-// of these flags was passed. Invalid values cause a usage error.
-func changedGates(s *session, g model.Gates) (_ model.Gates, changed bool, err error) {
+// updated with --approval-above, --max-hosts and --window. The value "none" removes a gate. Invalid values cause a
+// usage error.
+func changedGates(s *session, current json.RawMessage) (model.Gates, error) {
+	g, err := decodeKnown[model.Gates]("the environment", current)
+	if err != nil {
+		return g, err
+	}
+
 	const none = "none"
 	if text := s.text("approval-above"); text == none {
 		g.ApprovalAbove = nil
 	} else if n, err := strconv.Atoi(text); err == nil {
 		g.ApprovalAbove = &n
 	} else if text != "" {
-		return g, false, usagef("--approval-above is %q: specify a number of hosts, or none", text)
+		return g, usagef("--approval-above is %q: specify a number of hosts, or none", text)
 	}
 
 	g.MaxHosts = cmp.Or(s.text("max-hosts"), g.MaxHosts)
@@ -171,10 +179,10 @@ func changedGates(s *session, g model.Gates) (_ model.Gates, changed bool, err e
 	}
 
 	if err := g.Validate(); err != nil {
-		return g, false, usageError(err)
+		return g, usageError(err)
 	}
 
-	return g, hasGateFlags(s), nil
+	return g, nil
 }
 
 func hasGateFlags(s *session) bool {

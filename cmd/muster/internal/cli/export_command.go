@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"net/url"
 	"path/filepath"
 	"strings"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 func exportCommand() command {
@@ -45,7 +47,18 @@ promotion. To move an organization, follow the steps in docs/reference/cluster.m
 
 // exportSite implements "muster export".
 func exportSite(s *session, dir, org string) error {
-	export, err := s.cl.ExportSite(s.ctx, org, client.WithUnmasked(s.on("with-secrets")))
+	op := client.Op{
+		Name:   "sites.export",
+		Params: map[string]string{"org": org},
+		Query:  url.Values{"unmasked": {s.text("with-secrets")}},
+	}
+
+	var response []byte
+	if err := s.cl.Call(s.ctx, op, &response); err != nil {
+		return err
+	}
+
+	export, err := decodeKnown[model.SiteExport]("the export", response)
 	if err != nil {
 		return err
 	}

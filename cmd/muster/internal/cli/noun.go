@@ -219,8 +219,7 @@ func (n noun) createObject(s *session) error {
 		return err
 	}
 
-	// Strict makes the server reject fields that would have no effect, instead of only warning about them.
-	op := client.Op{Name: n.Route + ".create", Body: doc, Strict: true}
+	op := client.Op{Name: n.Route + ".create", Body: doc}
 	if err := s.fill(&op, nil); err != nil {
 		return err
 	}
@@ -243,7 +242,7 @@ func (n noun) editObject(s *session) error {
 		return n.editInEditor(s)
 	}
 
-	op := client.Op{Name: n.Route + ".update", Body: doc, Strict: true}
+	op := client.Op{Name: n.Route + ".update", Body: doc}
 	if err := s.fill(&op, s.args); err != nil {
 		return err
 	}

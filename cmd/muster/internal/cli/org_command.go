@@ -151,7 +151,6 @@ administrators can change it.`,
 				columns: cols,
 				flags:   fileFlag("set the quota from this JSON or YAML `FILE`; - reads standard input"),
 				request: func(s *session, op *client.Op) (err error) {
-					op.Strict = true
 					op.Body, err = s.readDocument(op.Name)
 					return err
 				},

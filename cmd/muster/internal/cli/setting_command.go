@@ -304,8 +304,6 @@ func setSetting(s *session, op *client.Op) error {
 		if doc, err = settingFromFile(s); err != nil {
 			return err
 		}
-
-		op.Strict = true
 	case len(sources) == 0:
 		value, err := s.typedValue()
 		if err != nil {

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
@@ -32,6 +33,8 @@ type shell struct {
 	dir  string
 	env  map[string]string
 	asks bool // run does not pass --yes
+
+	version string // of the command line; "" for dev
 }
 
 func newShell(t *testing.T) *shell {
@@ -114,7 +117,7 @@ func (sh *shell) run(line string) (stdout, stderr string, code int) {
 // runArgs runs a command.
 func (sh *shell) runArgs(args ...string) (stdout, stderr string, code int) {
 	sh.t.Helper()
-	root := RootFor(args, "dev", func(k string) string { return sh.env[k] })
+	root := RootFor(args, cmp.Or(sh.version, "dev"), func(k string) string { return sh.env[k] })
 	var out, errs bytes.Buffer
 	root.SetOut(&out)
 	root.SetErr(&errs)

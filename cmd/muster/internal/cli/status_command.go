@@ -15,8 +15,8 @@ import (
 )
 
 const statusHelp = `Show hosts by status, why hosts have failed or are waiting, open rollouts, requests that wait
-for approval, revisions that wait for promotion, and cluster problems, each with the command to run next. Only cluster
-administrators see cluster problems.
+for approval, revisions that wait for promotion, agents that are older than the server, and cluster problems, each with
+the command to run next. Only cluster administrators see cluster problems, such as nodes with different versions.
 
 A selector limits the hosts that are counted, and --env also limits the other sections. With --by, or with -o csv or
 -o name, the command only counts hosts.`

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/buildinfo"
 )
 
 // statusOverview is what "muster status" shows. Its JSON form has an empty list for each section that has no entries.
@@ -18,6 +19,7 @@ type statusOverview struct {
 	Rollouts        []model.Rollout       `json:"rollouts"`
 	Approvals       []model.StoredRequest `json:"approvals"`
 	Promotions      []model.Track         `json:"promotions"`
+	OutdatedAgents  []*model.HostCount    `json:"outdatedAgents"` // by version
 	ClusterProblems []string              `json:"clusterProblems"`
 
 	selector string
@@ -67,6 +69,10 @@ func readOverview(s *session) (*statusOverview, error) {
 		}
 	}
 
+	if o.OutdatedAgents, err = outdatedAgents(s, org); err != nil {
+		return nil, err
+	}
+
 	outcome, err := s.cl.GetOutcome(s.ctx, org, client.WithQ(o.selector))
 	if err != nil {
 		return nil, err
@@ -106,6 +112,19 @@ func readOverview(s *session) (*statusOverview, error) {
 	return o, nil
 }
 
+// outdatedAgents counts the selected hosts whose agents are older than the server, by version. The list is never nil.
+func outdatedAgents(s *session, org string) ([]*model.HostCount, error) {
+	server, err := s.cl.GetVersion(s.ctx)
+	if _, _, isRelease := buildinfo.Series(server.Version); !isRelease {
+		return []*model.HostCount{}, err
+	}
+
+	selector := bothSelectors(s.givenSelector(), "agent.version<"+server.Version)
+	list, err := s.cl.SelectHosts(s.ctx, org, client.WithQ(selector), client.WithGroup("agent.version"),
+		client.WithLimit(1))
+	return append([]*model.HostCount{}, list.Groups...), err
+}
+
 // emptyIfForbidden returns the items of a list, which are never nil. It ignores a lack of permission to read them.
 func emptyIfForbidden[T any](items []T, err error) ([]T, error) {
 	if model.CodeOf(err) == model.Forbidden {
@@ -133,6 +152,7 @@ func (o *statusOverview) text() string {
 		b.WriteString("No rollout is open, and nothing is waiting for approval or promotion.\n\n")
 	}
 
+	o.writeSection(&b, "Outdated agents", entriesOf(o.OutdatedAgents, o.agentEntry), "status --by agent.version")
 	if len(o.ClusterProblems) > 0 {
 		b.WriteString("Cluster problems\n")
 		for _, problem := range o.ClusterProblems {
@@ -192,10 +212,7 @@ func (o *statusOverview) hostEntries() (entries []statusEntry) {
 			continue
 		}
 
-		entry := statusEntry{subject: group.Value, state: fmt.Sprint(group.Count), details: strings.Join(group.Hosts, ", ")}
-		if more := group.Count - len(group.Hosts); more > 0 {
-			entry.details += fmt.Sprintf(" and %d more", more)
-		}
+		entry := groupEntry(group)
 
 		// Failed hosts and hosts that lack a change have a cause, which names their command.
 		switch model.HostStatus(group.Value) {
@@ -215,6 +232,21 @@ func (o *statusOverview) hostEntries() (entries []statusEntry) {
 	}
 
 	return []statusEntry{{subject: "There are no hosts yet.", next: "token create"}}
+}
+
+func groupEntry(group *model.HostCount) statusEntry {
+	entry := statusEntry{subject: group.Value, state: fmt.Sprint(group.Count), details: strings.Join(group.Hosts, ", ")}
+	if more := group.Count - len(group.Hosts); more > 0 {
+		entry.details += fmt.Sprintf(" and %d more", more)
+	}
+
+	return entry
+}
+
+func (o *statusOverview) agentEntry(group *model.HostCount) statusEntry {
+	entry := groupEntry(group)
+	entry.next = "agent upgrade -l " + model.ShellWord(bothSelectors(o.selector, group.Selector))
+	return entry
 }
 
 func causeEntry(reason model.OutcomeReason) statusEntry {

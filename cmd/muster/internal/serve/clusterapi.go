@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"math"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/api/spec"
@@ -108,6 +109,10 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 		out.Warnings = append(out.Warnings, w)
 	}
 
+	if w := versionWarning(st.Members); w != "" {
+		out.Warnings = append(out.Warnings, w)
+	}
+
 	out.CanFinalize = len(st.Members) > 0
 	for _, m := range st.Members {
 		out.CanFinalize = out.CanFinalize && m.Schema > st.Schema
@@ -148,6 +153,24 @@ func quotaWarning(r state.Reader, members []cluster.MemberStatus) (warning strin
 	// The status must also work on a node that can't decrypt the organizations yet.
 	_ = catchUnreadable(func() { warning = orchestrate.QuotaWarning(r, lookup.Organizations(r), capacity) })
 	return warning
+}
+
+// versionWarning returns a warning if the members whose versions are known run different ones, or "".
+func versionWarning(members []cluster.MemberStatus) string {
+	versions := map[string]bool{}
+	var nodes []string
+	for _, m := range members {
+		if m.Version != "" {
+			versions[m.Version] = true
+			nodes = append(nodes, m.Name+" "+m.Version)
+		}
+	}
+
+	if len(versions) < 2 {
+		return ""
+	}
+
+	return "the nodes run different versions (" + strings.Join(nodes, ", ") + "): upgrade the older ones, one at a time"
 }
 
 func electionWarning(st *cluster.Status, multiplier int) string {

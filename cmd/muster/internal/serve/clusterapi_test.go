@@ -70,3 +70,15 @@ func TestStatusWarnsOfTimeAheadUntilItIsReset(t *testing.T) {
 		t.Errorf("at %s the setting is %+v, %v", view.Now(), s, err)
 	}
 }
+
+func TestStatusWarnsOnlyOfVersionsThatAreKnownToDiffer(t *testing.T) {
+	members := []cluster.MemberStatus{{Name: "n1", Version: "0.1.0"}, {Name: "n2"}, {Name: "n3", Version: "0.1.0"}}
+	if got := versionWarning(members); got != "" {
+		t.Errorf("with an unknown version: %s", got)
+	}
+
+	members[2].Version = "0.2.0"
+	if got := versionWarning(members); !strings.Contains(got, "(n1 0.1.0, n3 0.2.0)") {
+		t.Errorf("got %q", got)
+	}
+}

@@ -403,6 +403,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	}
 
 	apiServer, err := api.New(api.Config{
+		Version:     m.cfg.version,
 		Login:       login,
 		Origins:     list(m.cfg.Origins),
 		Store:       apiStore{node},
