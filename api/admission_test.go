@@ -178,7 +178,7 @@ func TestNoRouteWorksBeforeItIsAuthorizedAndAdmitted(t *testing.T) {
 			t.Errorf("%s reads the body of an account of no organization", r.Name)
 		}
 
-		if a, read := open.send(r.Method, path+"?other", body, len(body), usedKey...); read {
+		if a, read := open.send(r.Method, path+"?force=false", body, len(body), usedKey...); read {
 			t.Errorf("%s reads the body of a request with the key of another: %d %s", r.Name, a.status, a.body)
 		}
 	}

@@ -222,7 +222,11 @@ func (s *site) tryWith(r spec.Route, query string) answer {
 		pattern = strings.Replace(pattern, "{name}", "acme", 1)
 	}
 
-	path := strings.Replace(inTable.Replace(pattern), "{org}", "acme", 1) + "?name=other&" + query
+	path := strings.Replace(inTable.Replace(pattern), "{org}", "acme", 1) + "?" + query
+	if r.HasQuery("name") {
+		path += "&name=other"
+	}
+
 	body, ok := tried[r.Name+" "+r.Level]
 	if !ok {
 		body, ok = tried[r.Name]

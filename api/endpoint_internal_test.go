@@ -53,7 +53,7 @@ func TestReadsThatWriteAreDeclared(t *testing.T) {
 }
 
 func TestQueryParametersOfHandlersAreDeclared(t *testing.T) {
-	declared := map[string]bool{"max-failures": true, "maxFailures": true} // read only to refuse them
+	declared := map[string]bool{}
 	for _, r := range spec.Routes() {
 		for _, p := range r.Params() {
 			declared[p.Name] = true

@@ -82,6 +82,10 @@ func TestBadInput(t *testing.T) {
 		{"clone without name", "PUT", "/organizations/acme/environments/Dev/_clone", ``, 400, "name of the clone"},
 		{"unknown path", "GET", "/nothing/", ``, 404, "nothing at"},
 		{"query", "GET", "/organizations/?a=%zz", ``, 400, "query"},
+		{"misspelled safeguard", "POST", h + "/settings/?dryrun=true", `{"key": "typo", "value": 1}`,
+			400, `unknown query parameter "dryrun"`},
+		{"which has created nothing", "GET", h + "/settings/typo?reads=ignore", ``, 404, "typo"},
+		{"parameter of another route", "POST", "/organizations/?batch=1", `{"name": "new"}`, 400, `"batch"`},
 		{"short password", "POST", "/users/", `{"username": "u", "password": "short"}`, 400, "at least 8"},
 		{"colon", "POST", "/users/", `{"username": "a:b", "password": "long enough"}`, 400, "colon"},
 		{"token without life", "POST", "/organizations/acme/environments/Dev/enrolltokens/",
@@ -100,6 +104,22 @@ func TestBadInput(t *testing.T) {
 
 	if now := s.db.Local().Index(); now != before {
 		t.Errorf("refused requests moved the state from %d to %d", before, now)
+	}
+}
+
+func TestParametersThatComodITsClientAddsAreIgnored(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	const environments = "/organizations/acme/environments/"
+	const triggers = "trigger_application_handler=false&trigger_orchestration_handler=true"
+	for _, c := range []struct{ method, path string }{
+		{"POST", environments + "?populate=true&default=true&test=true&flavor=x"},
+		{"PUT", environments + "New?force=False&" + triggers},
+		{"DELETE", environments + "New?" + triggers},
+	} {
+		if a := s.raw(c.method, c.path, `{"name": "New"}`); a.status/100 != 2 {
+			t.Errorf("%s %s: %d %s", c.method, c.path, a.status, a.body)
+		}
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"time"
 
@@ -230,7 +231,7 @@ func (s *Server) crossOriginMiddleware(g *gin.Context) {
 }
 
 // parameterMiddleware validates the query parameters that decide whether and when a change takes effect: at, emergency,
-// dry_run and plan.
+// dry_run and plan. It also refuses unknown parameters.
 func parameterMiddleware(g *gin.Context) {
 	c := callFrom(g)
 	if err := validateGateParameters(c); err != nil {
@@ -246,7 +247,41 @@ func parameterMiddleware(g *gin.Context) {
 
 	if err := validatePlanParameter(c); err != nil {
 		abort(g, err)
+		return
 	}
+
+	if err := checkParameterNames(c); err != nil {
+		abort(g, err)
+	}
+}
+
+// checkParameterNames returns Invalid if a change has a query parameter that its route doesn't know. That may be a
+// misspelled safeguard, or one from a newer version. Public routes are exempt, because other programs build their URLs.
+func checkParameterNames(c *call) error {
+	isChange := !c.isRead() || c.route.Writes
+	if len(c.query) == 0 || !isChange || c.route.Public || !c.route.Built() {
+		return nil
+	}
+
+	var known []string
+	for _, param := range c.route.Params() {
+		known = append(known, param.Name)
+	}
+
+	// ComodIT's client adds these to requests whether they apply or not, as the web interface does with obfuscate.
+	ignored := []string{
+		"force", "trigger_application_handler", spec.ParamTriggerWorkflows, "populate", "default", "test", "flavor",
+		"obfuscate",
+	}
+
+	for name := range c.query {
+		if !slices.Contains(known, name) && !slices.Contains(ignored, name) {
+			return model.Errorf(model.Invalid, "unknown query parameter %.80q; nothing was done: this route accepts %s",
+				name, strings.Join(known, ", "))
+		}
+	}
+
+	return nil
 }
 
 // authenticationMiddleware identifies the caller, unless the route is public. The later stages use the view of the

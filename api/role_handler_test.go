@@ -371,7 +371,15 @@ func (w *hostileSite) tryAs(p testCaller, r spec.Route) []*httptest.ResponseReco
 	}
 
 	// An orchestration that a setting triggers would need permissions of its own.
-	const query = "?dry_run=true&name=other&no_delete=true&trigger_orchestration_handler=false"
+	query := "?dry_run=true&trigger_orchestration_handler=false"
+	if r.HasQuery("name") {
+		query += "&name=other"
+	}
+
+	if r.HasQuery("no_delete") {
+		query += "&no_delete=true"
+	}
+
 	var out []*httptest.ResponseRecorder
 	for _, key := range []string{"port", "pw"} {
 		path := w.path(r, func(place, v string) string {

@@ -61,14 +61,10 @@ func (c *call) rolloutViewer(r state.Reader, at scope) rollout.Viewer {
 
 // parseWaves parses the query parameters that make a change reach its hosts in waves: "batch" is the size of a wave,
 // "canary" is a host that goes first, "check" is a health check, "soak" is how long to watch a host after that, and
-// "max_failures" is the number of failed hosts that stops the rollout. It returns an Invalid error for a misspelled,
+// "max_failures" is the number of failed hosts that stops the rollout. It returns an Invalid error for a
 // repeated or empty parameter instead of ignoring it, because the change would then reach more hosts than the caller
 // intended.
 func parseWaves(c *call, r state.Reader, at scope) (waves model.Waves, err error) {
-	if c.query.Has("max-failures") || c.query.Has("maxFailures") {
-		return waves, model.Errorf(model.Invalid, "the limit of failed hosts is the parameter max_failures; nothing was done")
-	}
-
 	for _, name := range []string{"batch", "max_failures", "canary", "check", "soak"} {
 		if n := len(c.query[name]); n > 1 {
 			return waves, model.Errorf(model.Invalid, "%s is given %d times: specify it once; nothing was done", name, n)

@@ -15,7 +15,7 @@ func TestLinkToASecretIsSecret(t *testing.T) {
 		"/organizations/acme/environments/Dev/hosts/web1/applications/": `{"application": "web"}`,
 		"/organizations/acme/settings/":                                 `{"key": "pw", "value": "s3cret", "schema": {"secret": true}}`,
 		"/organizations/acme/environments/Dev/hosts/web1/settings/":     `{"key": "innocent", "link": "organizations/acme/settings/pw"}`,
-		"/organizations/acme/environments/Dev/hosts/web1/settings/?x=1": `{"key": "open", "value": "public"}`,
+		"/organizations/acme/environments/Dev/hosts/web1/settings":      `{"key": "open", "value": "public"}`,
 	} {
 		if a := s.raw("POST", path, body); a.status/100 != 2 {
 			t.Fatalf("%s: %d %s", path, a.status, a.body)

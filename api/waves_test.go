@@ -50,7 +50,7 @@ func TestWavesThatAreInvalidChangeNothing(t *testing.T) {
 		"batch=101%25":           "batch is",
 		"batch=x":                "batch is",
 		"max_failures=-1":        "max_failures is",
-		"max-failures=1":         "parameter max_failures",
+		"max-failures=1":         "batch, max_failures, canary",
 		"canary=h00&canary=web1": "specify it once",
 		"batch=1&batch=all":      "specify it once",
 		"canary=nobody":          "there is no host",

@@ -315,6 +315,11 @@ func (c *Client) target(op Op) (spec.Route, string, error) {
 	query := url.Values{}
 	if route.Method != spec.GET {
 		maps.Copy(query, c.cfg.Waves)
+
+		// A route that changes no host has no waves. It must still refuse a request that is meant to run later.
+		maps.DeleteFunc(query, func(name string, _ []string) bool {
+			return name != spec.ParamAt && name != spec.ParamEmergency && !route.HasParam(name)
+		})
 	} else if id := op.Params[pinnedHost]; id != "" {
 		query.Set(pinnedHost, id)
 	}

@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"net/url"
 	"reflect"
-	"slices"
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
@@ -38,7 +37,7 @@ func OwnPassword(password string) Option { return func(r *request) { r.op.Passwo
 func withQuery(name string, value any) Option {
 	return func(r *request) {
 		r.op.Query.Set(name, fmt.Sprint(value))
-		if !slices.ContainsFunc(r.route.Params(), func(p spec.Param) bool { return p.Name == name }) {
+		if !r.route.HasParam(name) {
 			r.err = model.Errorf(model.Invalid, "%s has no parameter %s", r.route.Func, name)
 		}
 	}

@@ -38,6 +38,11 @@ func (r Row) HasQuery(name string) bool {
 	return slices.ContainsFunc(r.Query, func(p Param) bool { return p.Name == name })
 }
 
+// HasParam reports whether Params has a parameter.
+func (r Route) HasParam(name string) bool {
+	return slices.ContainsFunc(r.Params(), func(p Param) bool { return p.Name == name })
+}
+
 // MasksSecrets reports whether a route takes the obfuscate parameter. That includes every route that returns settings
 // or parameters.
 func (r Row) MasksSecrets() bool {

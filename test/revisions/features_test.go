@@ -328,7 +328,7 @@ func TestDriftIsNotAdoptedWhileTheHostLacksAnEditOfTheApplication(t *testing.T) 
 func TestHostIsNotClonedWhileItLacksAnEditOfItsOwnSettings(t *testing.T) {
 	s := newShop(t)
 	id := s.hold(set(s.p1.path(), "v", "v2"))
-	clone := request{"PUT", s.p1.path() + "/_clone?name=copy", nil}
+	clone := request{"PUT", s.p1.path() + "/_clone", nil}
 	s.expectConflict(clone, "another version")
 
 	s.do(control(id, "resume"))

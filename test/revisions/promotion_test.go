@@ -622,7 +622,7 @@ func TestNothingIsCopiedFromATrackThatHasAnotherVersionOfIt(t *testing.T) {
 	s.do(site(setTemplate("motd", "M2"), set(s.p2.path(), "v", "v2"), set(prod, "w", "w2")))
 	copies := []request{
 		{"PUT", s.p1.path() + "/drift/_adopt?dry_run=true", object{"resource": fileOf("motd")}},
-		{"PUT", s.p2.path() + "/_clone?name=copy", nil},
+		{"PUT", s.p2.path() + "/_clone", nil},
 		{"PUT", prod + "/_clone?name=Copy", nil},
 	}
 

@@ -110,3 +110,9 @@ func (sh *shell) ids() (org, env string) {
 	return strings.TrimSpace(sh.ok("org show acme -o jsonpath={.uuid}")),
 		strings.TrimSpace(sh.ok("env show Dev -o jsonpath={.uuid}"))
 }
+
+func TestApplyInWavesCreatesItsOrganization(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).writeSite()
+	e.expect("apply "+e.folder+" --batch 1 --detach", exitDone, "Created organization acme")
+}

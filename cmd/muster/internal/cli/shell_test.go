@@ -138,6 +138,11 @@ func (sh *shell) runArgs(args ...string) (stdout, stderr string, code int) {
 		fmt.Fprintln(&errs, err)
 	}
 
+	// Many tests accept any refusal, and would miss this one.
+	if strings.Contains(errs.String(), "unknown query parameter") {
+		sh.t.Errorf("muster %s: %s", strings.Join(args, " "), &errs)
+	}
+
 	return out.String(), errs.String(), exitStatus(err)
 }
 
