@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"maps"
 	"path"
+	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/ordered"
@@ -49,6 +51,7 @@ func (t *Tree) Encode(contents Contents) (objects []model.SiteObject) {
 			OnlyNamed:   o.onlyNamed,
 			RenamedFrom: o.renamedFrom,
 			Source:      o.source,
+			Lock:        o.lock,
 		}
 
 		if o.unmasked != nil {
@@ -71,10 +74,17 @@ func (t *Tree) Encode(contents Contents) (objects []model.SiteObject) {
 }
 
 // DecodeExport returns the tree of an exported organization. Names become paths, so it doesn't trust the server.
+// It returns an Invalid error for a field from a newer version, which a site could not express.
 func DecodeExport(org string, export model.SiteExport) (*Tree, error) {
 	tree, err := decode(org, export.Objects)
 	if err != nil {
 		return nil, err
+	}
+
+	for _, o := range tree.Objects {
+		if err := spec.CheckKnownFields(o.Title(), reflect.TypeOf(o.Type.New()), o.Doc); err != nil {
+			return nil, err
+		}
 	}
 
 	missing, err := fillContents(tree.Objects, Contents{}, export.Contents)
@@ -135,6 +145,7 @@ func (o *Object) decode(encoded model.SiteObject) (err error) {
 	o.onlyNamed = encoded.OnlyNamed
 	o.renamedFrom = encoded.RenamedFrom
 	o.source = encoded.Source
+	o.lock = encoded.Lock
 	for name, entries := range encoded.Trees {
 		o.trees[name] = &filetree.Tree{Entries: entries}
 	}
@@ -201,6 +212,8 @@ func (o *Object) checkDeclared() error {
 		return errors.New(unused[0])
 	case len(items(o.Doc, "settings")) < len(settings):
 		return errors.New("each setting needs a key of its own")
+	case o.lock.Digest != "" && !o.isFromLibrary():
+		return errors.New("only a library application with onlyNamed and copyOf can have a lock: omit it")
 	case o.wantsMachine && o.Type.Name != "host", o.usesDefaults && o.Type.Name != "platform",
 		o.renamedFrom != "" && !isRenamable(o.Type), len(o.trees) > 0 && o.Type.Name != "application", o.unmasked != nil:
 		return errors.New("one of machine, defaults, renamedFrom, trees and unmasked does not apply to it: omit that")
