@@ -6,14 +6,14 @@ import (
 	"net/http"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/docs/reference"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // newDocumentation returns the OpenAPI document of a server below root.
-func newDocumentation(root string) ([]byte, error) {
-	doc, err := spec.OpenAPI()
-	return bytes.Replace(doc, []byte(`"servers":[{"url":"/api"}]`),
-		fmt.Appendf(nil, `"servers":[{"url":%q}]`, root), 1), err
+func newDocumentation(root string) []byte {
+	return bytes.Replace(reference.OpenAPI, []byte(`"servers":[{"url":"/api"}]`),
+		fmt.Appendf(nil, `"servers":[{"url":%q}]`, root), 1)
 }
 
 // documentationEndpoints returns the endpoints for the OpenAPI document and the reference of resource types. They need
@@ -36,15 +36,10 @@ func documentationEndpoints() map[string]endpoint {
 		"openapi.show": {
 			secrets: noSecrets,
 			run: func(c *call, _ *state.View, _ scope) (any, error) {
-				doc, err := c.srv.docs()
-				if err != nil {
-					return nil, err
-				}
-
 				// Unlike other responses, this one may be cached and revalidated. It does not depend on the cluster's state, so its
 				// ETag uses the epoch 0.
 				c.header.Set("Cache-Control", "no-cache")
-				response := reply{status: http.StatusOK, kind: kindJSON, body: doc}
+				response := reply{status: http.StatusOK, kind: kindJSON, body: c.srv.docs()}
 				response.tag = tagOf(0, response)
 				return withNotModified(c, response), nil
 			},

@@ -18,6 +18,7 @@ import (
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/docs/reference"
 )
 
 // contract checks requests and responses with the OpenAPI document.
@@ -46,21 +47,16 @@ type answered struct {
 const contractAt = "https://muster.invalid/openapi.json"
 
 var readContract = sync.OnceValues(func() (*contract, error) {
-	b, err := spec.OpenAPI()
-	if err != nil {
-		return nil, err
-	}
-
 	var doc struct {
 		Paths      map[string]map[string]operation
 		Components struct{ Schemas map[string]component }
 	}
 
-	if err := json.Unmarshal(b, &doc); err != nil {
+	if err := json.Unmarshal(reference.OpenAPI, &doc); err != nil {
 		return nil, err
 	}
 
-	whole, err := jsonschema.UnmarshalJSON(bytes.NewReader(b))
+	whole, err := jsonschema.UnmarshalJSON(bytes.NewReader(reference.OpenAPI))
 	if err != nil {
 		return nil, err
 	}

@@ -173,7 +173,7 @@ type Server struct {
 	cross     *http.CrossOriginProtection
 
 	origins origins
-	docs    func() ([]byte, error)
+	docs    func() []byte
 	rates   *rates
 	shares  shares
 	handler http.Handler
@@ -221,7 +221,7 @@ func New(cfg Config) (*Server, error) {
 	}
 
 	// The OpenAPI document is only built when someone first asks for it.
-	s.docs = sync.OnceValues(func() ([]byte, error) { return newDocumentation(cfg.Root) })
+	s.docs = sync.OnceValue(func() []byte { return newDocumentation(cfg.Root) })
 	var err error
 	if s.origins, err = parseOrigins(cfg.Origins, s.cross); err != nil {
 		return nil, err

@@ -3,6 +3,8 @@ package spec
 import (
 	"reflect"
 	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // Media types of bodies and responses.
@@ -57,7 +59,7 @@ func WireTypes() []reflect.Type {
 		case t == nil || slices.Contains(all, t):
 		case t.Kind() == reflect.Pointer, t.Kind() == reflect.Slice, t.Kind() == reflect.Map:
 			add(t.Elem())
-		case t.Kind() == reflect.Struct && kindOf(t) == "object":
+		case t.Kind() == reflect.Struct && KindOf(t) == "object":
 			all = append(all, t)
 			for _, f := range fieldsOf(t) {
 				add(f.owner)
@@ -77,4 +79,9 @@ func WireTypes() []reflect.Type {
 	}
 
 	return all
+}
+
+// everyRouteTypes returns the types that routes use without declaring them: errors, dry run plans and lists.
+func everyRouteTypes() []reflect.Type {
+	return []reflect.Type{reflect.TypeFor[Problem](), reflect.TypeFor[model.Plan](), reflect.TypeFor[List[any]]()}
 }

@@ -28,3 +28,6 @@ func (c Content) Describe() string {
 
 	return strings.Join(all, " or ")
 }
+
+// Description returns Doc as a sentence of its own.
+func (r Row) Description() string { return capitalize(r.Doc) }

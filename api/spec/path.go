@@ -57,3 +57,16 @@ func Path(pattern string, params map[string]string) string {
 
 // escape encodes one segment. "." and ".." need no escaping, because the server does not interpret them.
 func escape(s string) string { return url.PathEscape(s) }
+
+// OpenPath returns the path of a route in the OpenAPI document: without double and final slashes, and without the dots
+// of a parameter that takes the rest.
+func (r Route) OpenPath() string {
+	var segs []string
+	for seg := range strings.SplitSeq(r.Pattern, "/") {
+		if seg != "" {
+			segs = append(segs, strings.Replace(seg, "...}", "}", 1))
+		}
+	}
+
+	return "/" + strings.Join(segs, "/")
+}

@@ -105,9 +105,6 @@ type Route struct {
 // Built reports whether the route is implemented.
 func (r Row) Built() bool { return r.Status != 0 && r.Status != Planned }
 
-// Description returns Doc as a sentence of its own.
-func (r Row) Description() string { return capitalize(r.Doc) }
-
 // Routes returns the routes of all rows. Callers share the routes' parameters, and must not modify them.
 func Routes() []Route { return slices.Clone(routes()) }
 

@@ -76,7 +76,7 @@ func rules() []rule {
 			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "internal/freemarker",
 		}, "planning is pure"},
 		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{
-			"fsm/model", "fsm/state", "core", "internal/freemarker", "library",
+			"fsm/model", "fsm/state", "core", "internal/freemarker", "library", "docs/reference",
 		}, apart},
 		{[]string{"api/archive"}, nil, []string{"fsm/model", "fsm/model/ordered"},
 			"the command line and the agent read the same directories"},
@@ -121,6 +121,7 @@ func rules() []rule {
 		}, "a site consists of the API's documents, but knows neither its client nor its handlers"},
 		{[]string{"cmd/muster/internal/serve"}, nil, []string{
 			"api", "cluster", "deploy", "dispatch", "drivers", "agent", "fsm", "core", "internal", "library",
+			"docs/reference",
 		}, "a server needs no client commands"},
 	}
 }

@@ -11,19 +11,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/docs/reference"
 )
 
 func main() {
-	text, err := spec.OpenAPI()
-	if err != nil {
-		log.Fatal(err)
-	}
-
 	var doc struct {
 		Components struct{ Schemas map[string]any }
 	}
-	if err := json.Unmarshal(text, &doc); err != nil {
+	if err := json.Unmarshal(reference.OpenAPI, &doc); err != nil {
 		log.Fatal(err)
 	}
 

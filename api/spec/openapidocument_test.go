@@ -19,8 +19,8 @@ import (
 // jsonObject is a part of the OpenAPI document.
 type jsonObject = map[string]any
 
-// OpenAPI returns an OpenAPI 3.1 document that describes all implemented routes. Its schemas are derived from the Go
-// types and their comments.
+// OpenAPI generates docs/reference/openapi.json, which describes all implemented routes. Its schemas are derived from
+// the Go types and their comments.
 func OpenAPI() ([]byte, error) {
 	builder := &schemas{types: map[string]reflect.Type{}, done: jsonObject{}}
 	if err := json.Unmarshal(descriptionsJSON, &builder.described); err != nil {
@@ -115,19 +115,6 @@ func OpenAPI() ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// OpenPath returns the path of a route in the OpenAPI document: without double and final slashes, and without the dots
-// of a parameter that takes the rest.
-func (r Route) OpenPath() string {
-	var segs []string
-	for seg := range strings.SplitSeq(r.Pattern, "/") {
-		if seg != "" {
-			segs = append(segs, strings.Replace(seg, "...}", "}", 1))
-		}
-	}
-
-	return "/" + strings.Join(segs, "/")
-}
-
 // operation returns the operation of a route. It adds the route's parameters to common.
 func (s *schemas) operation(r Route, common map[string]jsonObject) jsonObject {
 	op := jsonObject{
@@ -199,7 +186,7 @@ func parameters(r Route, common map[string]jsonObject) []jsonObject {
 
 // openAPI returns the parameter as an object of the document. in is path, query or header.
 func (p Param) openAPI(in string) jsonObject {
-	schema := jsonObject{"type": kindOf(p.Type)}
+	schema := jsonObject{"type": KindOf(p.Type)}
 	if p.Type == reflect.TypeFor[time.Duration]() {
 		schema = jsonObject{"type": "string", "examples": []string{"30s"}}
 	}

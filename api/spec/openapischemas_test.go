@@ -2,8 +2,6 @@ package spec
 
 import (
 	"cmp"
-	_ "embed"
-	"encoding/json"
 	"fmt"
 	"reflect"
 	"strings"
@@ -11,29 +9,6 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 )
-
-// descriptionsJSON is generated from the comments and constants of WireTypes: go generate ./api/spec.
-//
-//go:embed descriptions.json
-var descriptionsJSON []byte
-
-// TypeDescription is what the source code says about a type, and reflection does not.
-type TypeDescription struct {
-	Doc    string            `json:"doc,omitempty"`
-	Fields map[string]string `json:"fields,omitempty"` // comments by the names of the fields in Go
-	Values []string          `json:"values,omitempty"` // of a string type: its constants
-}
-
-// TypeKey returns the name of a type with its package, and without type arguments: "spec.List".
-func TypeKey(t reflect.Type) string {
-	key, _, _ := strings.Cut(t.String(), "[")
-	return key
-}
-
-// everyRouteTypes returns the types that routes use without declaring them: errors, dry run plans and lists.
-func everyRouteTypes() []reflect.Type {
-	return []reflect.Type{reflect.TypeFor[Problem](), reflect.TypeFor[model.Plan](), reflect.TypeFor[List[any]]()}
-}
 
 // schemaName returns the name of a type in the API.
 func schemaName(t reflect.Type) string {
@@ -69,47 +44,6 @@ func (s *schemas) named(t reflect.Type, input bool) jsonObject {
 	}
 
 	return refTo("schemas", name)
-}
-
-// field is a field of a JSON object.
-type field struct {
-	name, goName string
-	typ, owner   reflect.Type // owner is the struct that declares it, which may be embedded
-	tag          reflect.StructTag
-	optional     bool
-}
-
-// fieldsOf returns the fields of a struct and of its embedded structs. It omits the ones with the tag internal, which
-// are only stored.
-func fieldsOf(t reflect.Type) []field {
-	var all []field
-	for f := range t.Fields() {
-		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
-		switch {
-		case f.Anonymous && name == "":
-			inner := f.Type
-			if inner.Kind() == reflect.Pointer {
-				inner = inner.Elem()
-			}
-
-			all = append(all, fieldsOf(inner)...)
-		case f.IsExported() && name != "-" && f.Tag.Get("internal") == "":
-			all = append(all, field{
-				cmp.Or(name, f.Name), f.Name, f.Type, t, f.Tag,
-				strings.Contains(options, "omitempty") || strings.Contains(options, "omitzero"),
-			})
-		}
-	}
-
-	return all
-}
-
-// readOnly reports whether the server sets the field, and ignores it in a body. The tag readonly says so, except for
-// the fields that all stored objects have.
-func (f field) readOnly() bool {
-	_, stored := f.owner.FieldByName("UUID")
-	return f.tag.Get("readonly") == "true" ||
-		(stored && (f.name == "uuid" || f.name == "version" || f.name == "organization"))
 }
 
 // object returns the schema of a struct, for a request body if input is set and otherwise for a response.
@@ -213,26 +147,6 @@ func (s *schemas) property(f field, input, preserves bool) jsonObject {
 	return schema
 }
 
-// commonDescription describes the fields that mean the same in all types, and so have no comment.
-func commonDescription(name string) string {
-	return map[string]string{
-		"uuid": "Unique ID, which never changes.", "id": "Unique ID.", "version": "Increases with each update.",
-		"name": "Name.", "description": "Human-readable description.",
-		"organization": "Name of the organization.", "environment": "Name of the environment.", "host": "Name of the host.",
-		"application": "Name of the application.", "platform": "Name of the platform.",
-		"distribution": "Name of the distribution.",
-		"settings":     "Settings at this level.", "username": "Name with which the user logs in.",
-		"actor": "User or key that caused it.",
-		"count": "Number of items.", "items": "The items.",
-		"cursor":  "Pass this as the cursor parameter to get the next items.",
-		"created": "When it was created.", "started": "When it started.",
-		"ended": "When it ended.", "expires": "When it expires.",
-		"time": "When it happened.", "timestamp": "When it happened.",
-		"message": "Human-readable message.", "error": "Why it failed.",
-		"orderNum": "Sequence number.",
-	}[name]
-}
-
 func enum(values []string) (all []any) {
 	for _, v := range values {
 		all = append(all, v)
@@ -241,41 +155,13 @@ func enum(values []string) (all []any) {
 	return all
 }
 
-// kindOf returns the JSON Schema type that t is encoded as, or "" if that can vary.
-func kindOf(t reflect.Type) string {
-	switch t {
-	case reflect.TypeFor[json.RawMessage]():
-		return ""
-	case reflect.TypeFor[time.Time](), reflect.TypeFor[[]byte]():
-		return "string"
-	}
-
-	switch t.Kind() {
-	case reflect.String:
-		return "string"
-	case reflect.Bool:
-		return "boolean"
-	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64, reflect.Uint, reflect.Uint8,
-		reflect.Uint16, reflect.Uint32, reflect.Uint64:
-		return "integer"
-	case reflect.Float32, reflect.Float64:
-		return "number"
-	case reflect.Slice, reflect.Array:
-		return "array"
-	case reflect.Struct, reflect.Map:
-		return "object"
-	}
-
-	return ""
-}
-
 // of returns the schema of a Go type. Named structs are added to s and returned as references. If input is set, the
 // schema is for a request body, so it also accepts null and the alternative forms that the server tolerates.
 func (s *schemas) of(t reflect.Type, input bool) jsonObject {
 	orKind := func(a jsonObject, kind string) jsonObject {
 		return jsonObject{"anyOf": []any{a, jsonObject{"type": kind}}}
 	}
-	kind := kindOf(t)
+	kind := KindOf(t)
 	schema := jsonObject{"type": kind}
 	if input {
 		schema["type"] = []string{kind, "null"}
