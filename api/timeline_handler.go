@@ -57,8 +57,15 @@ func showTimeline(c *call, r state.Reader, at scope) (any, error) {
 	}
 
 	state.Admit(r, at.org.ID)
-	t := &timeline{c: c, r: r, at: at, q: q, actions: map[string]bool{}, commands: map[string][]int{}}
-	t.causes = currentCauses(r, at.host)
+	t := &timeline{
+		c:        c,
+		r:        r,
+		at:       at,
+		q:        q,
+		actions:  map[string]bool{},
+		commands: map[string][]int{},
+		causes:   currentCauses(r, at.host),
+	}
 
 	// Entries are added newest first, and effects before their causes. Reversing them gives the order for equal times.
 	t.addOpenChanges()

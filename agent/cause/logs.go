@@ -30,8 +30,12 @@ func (f *Finder) readLogs(ctx context.Context) *logs {
 		now = now.In(zone) // the zone may have changed since the agent started
 	}
 
-	l := &logs{read: now, changes: readChanges(f.log, now), writes: parseAudit(f.log("/var/log/audit/audit.log"))}
-	l.logins = parseWtmp([]byte(f.tail("/var/log/wtmp", maxLog-maxLog%utmpSize())))
+	l := &logs{
+		read:    now,
+		changes: readChanges(f.log, now),
+		writes:  parseAudit(f.log("/var/log/audit/audit.log")),
+		logins:  parseWtmp([]byte(f.tail("/var/log/wtmp", maxLog-maxLog%utmpSize()))),
+	}
 	f.endAbandoned(l.logins)
 	if _, err := f.machine.Lstat("/run/systemd/journal/socket"); err == nil {
 		users, _ := f.machine.Users() // without them, names are not checked

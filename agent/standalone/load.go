@@ -75,8 +75,12 @@ func load(path string, stdin io.Reader) (*description, error) {
 	org := &model.OrganizationRow{ID: model.NewID(), Name: local}
 	env := &model.EnvironmentRow{Object: model.NewObject(org.ID, org.ID, local)}
 	host := &model.HostRow{Object: model.NewObject(org.ID, env.ID, hostname)}
-	d := &description{rows: state.NewStatic(), app: &model.ApplicationRow{Document: doc}, warnings: input.Warnings()}
-	d.contents = make(map[string][]byte, len(doc.Files))
+	d := &description{
+		rows:     state.NewStatic(),
+		app:      &model.ApplicationRow{Document: doc},
+		warnings: input.Warnings(),
+		contents: make(map[string][]byte, len(doc.Files)),
+	}
 	d.app.Object = model.NewObject(org.ID, org.ID, doc.Name)
 	d.app.Files = make(map[string]model.FileState, len(doc.Files))
 

@@ -61,8 +61,13 @@ type index struct {
 // New returns the machine with the resource type for packages. The outcome of refreshes is kept in file, unless
 // that is "".
 func New(m *sys.Machine, c *packages.Type, file string) *Machine {
-	u := &Machine{sys: m, packages: c, file: file, declared: func() packages.Declared { return nil }}
-	u.earliest = time.Now().Add(firstAfter + rand.N(firstJitter))
+	u := &Machine{
+		sys:      m,
+		packages: c,
+		file:     file,
+		declared: func() packages.Declared { return nil },
+		earliest: time.Now().Add(firstAfter + rand.N(firstJitter)),
+	}
 	if data, err := os.ReadFile(file); err == nil && json.Unmarshal(data, &u.index) != nil {
 		u.index = index{}
 	}

@@ -43,7 +43,11 @@ func TOTPSecret(secret []byte) string {
 
 // TOTPURI returns a secret as an otpauth URI, for a QR code.
 func TOTPURI(secret []byte, user string) string {
-	u := url.URL{Scheme: "otpauth", Host: "totp", Path: "/Muster:" + user}
-	u.RawQuery = url.Values{"secret": {TOTPSecret(secret)}, "issuer": {"Muster"}}.Encode()
+	u := url.URL{
+		Scheme:   "otpauth",
+		Host:     "totp",
+		Path:     "/Muster:" + user,
+		RawQuery: url.Values{"secret": {TOTPSecret(secret)}, "issuer": {"Muster"}}.Encode(),
+	}
 	return u.String()
 }

@@ -155,8 +155,12 @@ func WritableFields(t reflect.Type) (all []Field) {
 			continue
 		}
 
-		out := Field{Name: f.name, Type: f.typ, Values: typeDescriptions()[TypeKey(f.typ)].Values}
-		out.Doc = cmp.Or(typeDescriptions()[TypeKey(f.owner)].Fields[f.goName], commonDescription(f.name))
+		out := Field{
+			Name:   f.name,
+			Type:   f.typ,
+			Values: typeDescriptions()[TypeKey(f.typ)].Values,
+			Doc:    cmp.Or(typeDescriptions()[TypeKey(f.owner)].Fields[f.goName], commonDescription(f.name)),
+		}
 		if values := f.tag.Get("enum"); values != "" && f.typ.Kind() == reflect.String {
 			out.Values = strings.Split(values, ",")
 		}

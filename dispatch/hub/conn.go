@@ -70,9 +70,8 @@ func newConn(h *Hub, nc net.Conn, config *tls.Config, trusted bool) *conn {
 		exclusive:  make(map[*queue]bool),
 		writerDone: make(chan struct{}),
 		ended:      make(chan struct{}),
+		channelMax: uint16(min(h.cfg.Limits.Channels, 65535)),
 	}
-
-	c.channelMax = uint16(min(h.cfg.Limits.Channels, 65535))
 	if trusted {
 		c.channelMax = trustedChannels
 	}

@@ -152,9 +152,8 @@ func (d DriverQueries) organizationCall(r state.Reader, orgID string) drivers.Ca
 	c := drivers.Call{
 		Owner:    drivers.Owner{Cluster: d.ClusterID(), Organization: orgID},
 		Settings: map[string]json.RawMessage{},
+		Memory:   d.Memory,
 	}
-
-	c.Memory = d.Memory
 	if d.Reach != nil {
 		c.Reach = d.Reach(lookup.OrganizationName(r, orgID))
 	}

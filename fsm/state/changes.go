@@ -66,8 +66,12 @@ type Difference struct {
 
 // DifferenceFrom returns the Difference between the view and the state at p, which may be earlier or later.
 func (v *View) DifferenceFrom(p Position) *Difference {
-	d := &Difference{st: v.st, restores: p.restores, since: min(p.index, v.pub.index)}
-	d.unknown = p.store != v.st || p.restores != v.pub.restores || p.epoch != v.pub.epoch
+	d := &Difference{
+		st:       v.st,
+		restores: p.restores,
+		since:    min(p.index, v.pub.index),
+		unknown:  p.store != v.st || p.restores != v.pub.restores || p.epoch != v.pub.epoch,
+	}
 	d.withHistory(func(h *history) {
 		generations := h.after(d.since)
 		for _, g := range generations {

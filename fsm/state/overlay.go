@@ -54,8 +54,13 @@ func (s *RowSet) Capture(r Reader, names ...RowName) {
 		}
 
 		// Decrypt now, because the key may have been rotated by the time the set is read.
-		rec := &record{table: name.Table, key: name.Key, ranges: stored.ranges, plaintext: true}
-		rec.value = mustOpenValue(r, stored)
+		rec := &record{
+			table:     name.Table,
+			key:       name.Key,
+			ranges:    stored.ranges,
+			plaintext: true,
+			value:     mustOpenValue(r, stored),
+		}
 		rec.cache.Store(stored.cache.Load())
 		s.add(name, rec)
 	}

@@ -61,8 +61,12 @@ func parseRPMs(text string) (packages []status) {
 			continue
 		}
 
-		s := status{name: rpmName(f[0] + "." + f[1]), state: fullyInstalled, arch: strings.Clone(f[1])}
-		s.version = strings.Clone(strings.TrimPrefix(f[2], "0:")) // copies, so that the text is not kept
+		s := status{
+			name:    rpmName(f[0] + "." + f[1]),
+			state:   fullyInstalled,
+			arch:    strings.Clone(f[1]),
+			version: strings.Clone(strings.TrimPrefix(f[2], "0:")), // copies, so that the text is not kept
+		}
 		for _, name := range f[3:] {
 			if s.name == f[0] && name != s.name && !strings.Contains(name, "(") {
 				s.provides = append(s.provides, strings.Clone(name))

@@ -68,11 +68,17 @@ func deferPlan(tx *state.Tx, m *move) (err error) {
 // deferredMove returns the move that a deferred plan has stored. Within a transaction, all hosts share it.
 func deferredMove(r state.Reader, p *model.DeferredPlan) *move {
 	return state.Cached(r, p, func() *move {
-		m := &move{orgID: p.OrgID, delta: p.Delta, released: p.Released, except: p.Except, from: p}
-		m.perTrack = p.PerTrack
-		m.track = p.Track
-		m.rows = state.MustRowSet(r, p.OrgID, p.Rows)
-		m.ahead = map[string]*state.RowSet{}
+		m := &move{
+			orgID:    p.OrgID,
+			delta:    p.Delta,
+			released: p.Released,
+			except:   p.Except,
+			from:     p,
+			perTrack: p.PerTrack,
+			track:    p.Track,
+			rows:     state.MustRowSet(r, p.OrgID, p.Rows),
+			ahead:    map[string]*state.RowSet{},
+		}
 		for id, digest := range p.Ahead {
 			m.ahead[id] = state.MustRowSet(r, p.OrgID, digest)
 		}
@@ -118,12 +124,11 @@ func failedDraft(d plan.Draft, err error) plan.Draft {
 		Status:      model.TaskPending,
 		Verb:        plan.VerbApply,
 		Fail:        agents.Truncate(err.Error(), agents.MaxError),
+		Type:        d.Tasks[0].Type,
+		Resource:    d.Tasks[0].Resource,
+		Origin:      d.Tasks[0].Origin,
+		Secret:      len(d.Secrets) > 0,
 	}
-
-	t.Type = d.Tasks[0].Type
-	t.Resource = d.Tasks[0].Resource
-	t.Origin = d.Tasks[0].Origin
-	t.Secret = len(d.Secrets) > 0
 	return plan.Draft{Description: d.Description, Tasks: []model.Task{t}, Secrets: d.Secrets}
 }
 

@@ -249,8 +249,13 @@ func (w *write) hold(
 		return errNothingToHold
 	}
 
-	u := &model.UnreleasedRow{OrgID: ro.OrgID, Rollout: ro.ID, Revisions: ro.Revisions, Options: w.writeOptions()}
-	u.Route = w.Route
+	u := &model.UnreleasedRow{
+		OrgID:     ro.OrgID,
+		Rollout:   ro.ID,
+		Revisions: ro.Revisions,
+		Options:   w.writeOptions(),
+		Route:     w.Route,
+	}
 	if err := revision.Hold(tx, u, diff, others); err != nil {
 		return err
 	}

@@ -33,8 +33,12 @@ const (
 // be provisioned, the plan shows the files rendered for it and what will be installed once its agent has enrolled.
 // DryRun writes to tx, and stops when ctx ends.
 func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool, see resolve.See) (model.Plan, error) {
-	out := model.Plan{DryRun: true, Objects: []model.PlanObjects{}, Hosts: []model.PlanHost{}}
-	out.Uninstalls = map[string][]string{}
+	out := model.Plan{
+		DryRun:     true,
+		Objects:    []model.PlanObjects{},
+		Hosts:      []model.PlanHost{},
+		Uninstalls: map[string][]string{},
+	}
 	if err := delivery.Deliver(tx); err != nil {
 		return out, err
 	}

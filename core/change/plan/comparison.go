@@ -194,8 +194,12 @@ func (c *comparison) addDraft(d *Draft) {
 		if why == "" || (c.applied[key] == nil && d.awaitsUpload(t)) {
 			c.matches[key] = true
 		} else if !c.declared[key] {
-			u := Unapplied{Origin: t.Origin, Title: ResourceTitle(t.Type, t.Resource), Why: why}
-			u.Unsent = t.Fail == "" && (c.applied[key] == nil || c.applied[key].Fail == "")
+			u := Unapplied{
+				Origin: t.Origin,
+				Title:  ResourceTitle(t.Type, t.Resource),
+				Why:    why,
+				Unsent: t.Fail == "" && (c.applied[key] == nil || c.applied[key].Fail == ""),
+			}
 			if t.Secret {
 				u.Secret = d.Secrets
 			}

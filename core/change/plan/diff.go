@@ -122,10 +122,16 @@ var errFailedEarlier = errors.New("the application could not be rendered")
 
 // recordedPlanner returns a planner that renders a manifest instead of the view.
 func (t *Transition) recordedPlanner(rec *recording, hasFailed bool) *planner {
-	p := &planner{r: t.View, next: t.View, host: t.Host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
-	p.ctx = rec.installation()
-	p.recording = rec
-	p.unexpanded = rec.app
+	p := &planner{
+		r:          t.View,
+		next:       t.View,
+		host:       t.Host,
+		done:       map[string]int{},
+		draft:      Draft{Contents: map[int][]byte{}},
+		ctx:        rec.installation(),
+		recording:  rec,
+		unexpanded: rec.app,
+	}
 	if hasFailed {
 		p.app = rec.app.Unexpanded()
 		p.failed = errFailedEarlier

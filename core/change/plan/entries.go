@@ -176,8 +176,13 @@ func (re *Renderer) attribute(
 		}
 
 		value, read, err := re.evaluate(p.template)
-		result := templateResult{template: template, uses: p.uses, read: read, value: value}
-		result.text = cmp.Or(textOf(value), string(value))
+		result := templateResult{
+			template: template,
+			uses:     p.uses,
+			read:     read,
+			value:    value,
+			text:     cmp.Or(textOf(value), string(value)),
+		}
 		return value, afterRender(result, err)
 	})
 }

@@ -38,13 +38,12 @@ func Impact(r state.Reader, owner model.Owner, key string, see Visibility) (mode
 		at:     map[string]int{},
 		run:    map[string][]bool{},
 		hidden: map[string]bool{},
-	}
-
-	analysis.out = model.SettingImpact{
-		SettingHandlerContexts: []model.SettingHandlerContext{},
-		OtherResources:         []string{},
-		PackageResources:       []string{},
-		ModuleResources:        []string{},
+		out: model.SettingImpact{
+			SettingHandlerContexts: []model.SettingHandlerContext{},
+			OtherResources:         []string{},
+			PackageResources:       []string{},
+			ModuleResources:        []string{},
+		},
 	}
 
 	// The first place is the setting itself. The others are the settings that may link to it.

@@ -97,8 +97,12 @@ func (f secretFinder) inMachineFiles(owner model.Owner) (uses []SecretUse) {
 		read := usesOf(f.view, chain.Templated, &files[i])
 		for _, e := range secrets {
 			if read.Reads(e.Key) {
-				use := SecretUse{SecretRef: e.Stored, Reader: chain.Templated, IsWithheld: e.IsWithheld}
-				use.IsRead = read.Names[e.Key]
+				use := SecretUse{
+					SecretRef:  e.Stored,
+					Reader:     chain.Templated,
+					IsWithheld: e.IsWithheld,
+					IsRead:     read.Names[e.Key],
+				}
 				uses = append(uses, use)
 			}
 		}

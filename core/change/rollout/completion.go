@@ -197,8 +197,12 @@ func (v Viewer) ListUnfinished() (all []Unfinished) {
 			continue
 		}
 
-		open := Unfinished{RolloutRow: ro, State: s.state(), IsBlocked: v.isBlocked(s, s.holdingUp(v.State))}
-		open.HasRecovered = s.Halt == model.RolloutStopped && s.hasRecovered(v.State)
+		open := Unfinished{
+			RolloutRow:   ro,
+			State:        s.state(),
+			IsBlocked:    v.isBlocked(s, s.holdingUp(v.State)),
+			HasRecovered: s.Halt == model.RolloutStopped && s.hasRecovered(v.State),
+		}
 		rows := append(s.in(model.RolloutPending), s.in(model.RolloutRunning)...)
 		if open.IsBlocked {
 			open.Waiting = v.hosts(s, rows)

@@ -148,20 +148,19 @@ func (h History) rolloutsOf(row *model.RevisionRow) (rollouts []*model.RolloutRo
 
 func (h History) describe(number int, row *model.RevisionRow) model.Revision {
 	doc := model.Revision{
-		Number:     number,
-		Title:      row.Title,
-		State:      h.stateOf(row),
-		Created:    model.FormatTime(row.Created),
-		Actor:      row.Actor,
-		Rollout:    row.Rollout,
-		Reverts:    h.viewer.index.Number(row.Reverts),
-		RevertedBy: h.viewer.index.Number(row.RevertedBy),
-		Kind:       row.Kind,
-		Promotes:   h.viewer.index.Numbers(row.Promotes...),
-		AwaitedBy:  h.awaitedBy(row),
+		Number:      number,
+		Title:       row.Title,
+		State:       h.stateOf(row),
+		Created:     model.FormatTime(row.Created),
+		Actor:       row.Actor,
+		Rollout:     row.Rollout,
+		Reverts:     h.viewer.index.Number(row.Reverts),
+		RevertedBy:  h.viewer.index.Number(row.RevertedBy),
+		Kind:        row.Kind,
+		Promotes:    h.viewer.index.Numbers(row.Promotes...),
+		AwaitedBy:   h.awaitedBy(row),
+		Environment: revision.TrackName(h.viewer.State, row.Track),
 	}
-
-	doc.Environment = revision.TrackName(h.viewer.State, row.Track)
 
 	// The title and the messages may name any of the objects.
 	_, seesAll := h.visibleParts(row)

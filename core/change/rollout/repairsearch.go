@@ -240,8 +240,11 @@ func (p *Repairs) addHost(id string, canceled []*model.UnreleasedRow) {
 		return
 	}
 
-	work := hostRepair{Failed: p.failedWork(host, apps, failed), Canceled: p.canceledWork(host, apps, canceled)}
-	work.Drift = p.driftWork(host, apps, drift)
+	work := hostRepair{
+		Failed:   p.failedWork(host, apps, failed),
+		Canceled: p.canceledWork(host, apps, canceled),
+		Drift:    p.driftWork(host, apps, drift),
+	}
 	if len(work.Failed)+len(work.Canceled)+len(work.Drift) > 0 && !p.isUnderWay(id, work) {
 		p.work[id] = work
 	}

@@ -314,8 +314,12 @@ func enrollCandidate(
 
 	// Enroll with a temporary token that is never stored. A machine becomes an existing host only if the user named that
 	// host, because a machine can request any name.
-	token := &model.EnrollToken{ID: discovery.TokenID, OrgID: discovery.OrgID, EnvID: discovery.EnvID}
-	token.Observe = observe || discovery.Observe
+	token := &model.EnrollToken{
+		ID:      discovery.TokenID,
+		OrgID:   discovery.OrgID,
+		EnvID:   discovery.EnvID,
+		Observe: observe || discovery.Observe,
+	}
 	if h, exists := state.Find[model.HostRow](tx, model.ObjectNamed(discovery.EnvID, request.Name)); exists {
 		if hostName == "" {
 			return nil, model.Errorf(model.Conflict, "the machine %s calls itself %q, and a host has this name: "+

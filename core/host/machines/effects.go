@@ -27,8 +27,12 @@ func Effects(
 			continue
 		}
 
-		effect := model.PlanMachine{Host: lookup.HostPath(tx, host), Action: work.Do, HostID: hostID}
-		effect.Effect = virtualEffect(work.Do) + " on platform " + platform.Name
+		effect := model.PlanMachine{
+			Host:   lookup.HostPath(tx, host),
+			Action: work.Do,
+			HostID: hostID,
+			Effect: virtualEffect(work.Do) + " on platform " + platform.Name,
+		}
 		isCreateOrDestroy := work.Do == model.ActionCreate || work.Do == model.ActionDestroy
 		if info, _ := driver(platform.Document.Driver.ClassName); info.Physical && isCreateOrDestroy {
 			// Destroying a server that was never started leaves its BMC alone.

@@ -215,8 +215,12 @@ func (c *checker) application(name string) *application {
 func (c *checker) addSettings(d site.Declaration, owner model.Owner) []*setting {
 	var added []*setting
 	for _, doc := range decodeField[[]model.Setting](d, "settings") {
-		s := &setting{Setting: doc, owner: d, node: d.Node.Get("settings").Fields[doc.Key]}
-		s.row = &model.SettingRow{Owner: owner, Name: doc.Key, Value: doc.Value, Schema: doc.Schema}
+		s := &setting{
+			Setting: doc,
+			owner:   d,
+			node:    d.Node.Get("settings").Fields[doc.Key],
+			row:     &model.SettingRow{Owner: owner, Name: doc.Key, Value: doc.Value, Schema: doc.Schema},
+		}
 		s.useStandIn()
 		c.rows.Add(s.row)
 		c.byKey[s.row.BaseKey()] = append(c.byKey[s.row.BaseKey()], s)

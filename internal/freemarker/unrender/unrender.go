@@ -164,8 +164,14 @@ func (t Template) carryLines(lines []line, changed Settings, found string) (stri
 	}
 
 	edits := hunks(output, found)
-	p := patch{Template: t, lines: lines, output: output, deleted: map[int]bool{}, inserted: map[int][]outputLine{}}
-	p.onlyDeletes = !slices.ContainsFunc(edits, func(h hunk) bool { return len(h.added) > 0 })
+	p := patch{
+		Template:    t,
+		lines:       lines,
+		output:      output,
+		deleted:     map[int]bool{},
+		inserted:    map[int][]outputLine{},
+		onlyDeletes: !slices.ContainsFunc(edits, func(h hunk) bool { return len(h.added) > 0 }),
+	}
 	for _, h := range edits {
 		if err := p.add(h); err != nil {
 			return "", err

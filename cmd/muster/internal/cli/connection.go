@@ -124,9 +124,8 @@ func (s *session) clientOf(apiRoot string) (*client.Client, error) {
 		Warn:      s.noteWarnings,
 		Revision:  s.revisions.add,
 		AwaitedBy: s.revisions.addAwaiting,
+		Plan:      s.peek("plan"),
 	}
-
-	cfg.Plan = s.peek("plan")
 	keyFile := s.connectionValue("api-key-file")
 	passwordFile := ""
 	if cfg.User != "" { // with a login, only some commands need the password

@@ -56,21 +56,19 @@ type snapshotSaver interface {
 // backup that is already on disk. Call run to start writing backups.
 func newBackups(cfg config, n *cluster.Node, log *slog.Logger) *backups {
 	b := &backups{
-		dir:      cfg.LocalBackupDir,
-		interval: cfg.LocalBackupEvery,
-		keep:     cfg.LocalBackupKeep,
-		age:      cfg.LocalBackupAge,
-		name:     n.Name(),
-		node:     n,
-		space:    storage.DiskSpace,
-		log:      log,
-		local:    n.Local,
-
+		dir:          cfg.LocalBackupDir,
+		interval:     cfg.LocalBackupEvery,
+		keep:         cfg.LocalBackupKeep,
+		age:          cfg.LocalBackupAge,
+		name:         n.Name(),
+		node:         n,
+		space:        storage.DiskSpace,
+		log:          log,
+		local:        n.Local,
 		isReclaiming: n.IsReclaiming,
 		isPaused:     n.IsCopy,
+		size:         func() int64 { return n.Stats().StateBytes },
 	}
-
-	b.size = func() int64 { return n.Stats().StateBytes }
 
 	// canLink tries to hard-link this file, to find out whether the backups share a file system with the state.
 	b.probe = filepath.Join(cfg.clusterDir(), "lock")

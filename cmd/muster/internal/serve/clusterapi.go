@@ -70,18 +70,16 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 		TimeAhead: st.TimeAhead.Milliseconds(),
 		Elections: st.Elections,
 		Unheard:   len(agents.OutOfSync(c.n.Local())),
+		Key: spec.ClusterKey{
+			ID:        st.Key.Active,
+			Next:      st.Key.Next,
+			Rotating:  st.Key.Rotating,
+			Keys:      st.Key.Keys,
+			Behind:    st.Key.Behind,
+			Resealing: st.Key.Resealed,
+		},
+		CA: spec.ClusterCA{Nodes: st.CA.Nodes, Created: timeText(st.CA.Since), Phase: st.CA.Phase, Waiting: st.CA.Waiting},
 	}
-
-	out.Key = spec.ClusterKey{
-		ID:        st.Key.Active,
-		Next:      st.Key.Next,
-		Rotating:  st.Key.Rotating,
-		Keys:      st.Key.Keys,
-		Behind:    st.Key.Behind,
-		Resealing: st.Key.Resealed,
-	}
-
-	out.CA = spec.ClusterCA{Nodes: st.CA.Nodes, Created: timeText(st.CA.Since), Phase: st.CA.Phase, Waiting: st.CA.Waiting}
 
 	// Without --bus, agents connect to the brokers embedded in the nodes (hubs), and trust only the cluster's own CA for
 	// them. Report that CA, and the number of agents that still trust an older one.
@@ -170,30 +168,28 @@ func clusterMember(m cluster.MemberStatus) spec.ClusterMember {
 		role = "unreachable"
 	}
 
-	out := spec.ClusterMember{
-		Name:          m.Name,
-		Address:       m.ClusterAddr,
-		API:           m.APIAddr,
-		State:         role,
-		Voter:         m.Voter,
-		Healthy:       m.Healthy,
-		Problem:       m.Error,
-		Version:       m.Version,
-		Schema:        m.Schema,
-		Applied:       m.Applied,
-		Lag:           m.Lag,
-		LastContact:   m.LastContactMs,
-		LogStore:      m.LogStore,
-		SnapshotIndex: m.SnapshotIndex,
-		SnapshotAge:   m.SnapshotAge.Milliseconds(),
-		DiskFree:      m.DiskFree,
-		DiskTotal:     m.DiskTotal,
-		Bus:           m.Detail,
+	return spec.ClusterMember{
+		Name:           m.Name,
+		Address:        m.ClusterAddr,
+		API:            m.APIAddr,
+		State:          role,
+		Voter:          m.Voter,
+		Healthy:        m.Healthy,
+		Problem:        m.Error,
+		Version:        m.Version,
+		Schema:         m.Schema,
+		Applied:        m.Applied,
+		Lag:            m.Lag,
+		LastContact:    m.LastContactMs,
+		LogStore:       m.LogStore,
+		SnapshotIndex:  m.SnapshotIndex,
+		SnapshotAge:    m.SnapshotAge.Milliseconds(),
+		DiskFree:       m.DiskFree,
+		DiskTotal:      m.DiskTotal,
+		Bus:            m.Detail,
+		CertExpires:    timeText(m.CertExpires),
+		APICertExpires: timeText(m.APICertExpires),
 	}
-
-	out.CertExpires = timeText(m.CertExpires)
-	out.APICertExpires = timeText(m.APICertExpires)
-	return out
 }
 
 // Token creates a join token.
