@@ -84,8 +84,7 @@ func (n *Node) useGossipKeys(keys [][]byte) error {
 		}
 	}
 
-	ids := keyIDs(keys)
-	n.gossipKeys.Store(&ids)
+	n.gossipKeys.Store(new(keyIDs(keys)))
 	return nil
 }
 

@@ -64,8 +64,7 @@ type order struct {
 func (o *order) progress() Progress {
 	p := Progress{Order: *o.body, Ended: maps.Clone(o.ended)}
 	if o.begun != nil {
-		b := *o.begun
-		p.Begun = &b
+		p.Begun = new(*o.begun)
 	}
 
 	return p

@@ -109,8 +109,7 @@ func recordOf(row Row) *record {
 	}
 
 	rec := &record{table: row.Table(), key: row.Key(), ranges: cleanRanges(row.Ranges()), value: value, plaintext: true}
-	object := any(row)
-	rec.cache.Store(&object)
+	rec.cache.Store(new(any(row)))
 	return rec
 }
 

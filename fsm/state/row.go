@@ -285,8 +285,7 @@ func shared[T any](by Reader, r *record) *T {
 	}
 
 	t := decode[T](by, r, mustOpenValue(by, r))
-	object := any(t)
-	if !r.cache.CompareAndSwap(nil, &object) {
+	if !r.cache.CompareAndSwap(nil, new(any(t))) {
 		if first, ok := (*r.cache.Load()).(*T); ok {
 			return first
 		}

@@ -26,8 +26,7 @@ func NewStatic() *Static {
 func (s *Static) Add(rows ...Row) {
 	for _, row := range rows {
 		rec := &record{table: row.Table(), key: row.Key()}
-		object := any(row)
-		rec.cache.Store(&object)
+		rec.cache.Store(new(any(row)))
 		s.rows[[2]string{rec.table, rec.key}] = rec
 		for _, rng := range row.Ranges() {
 			name := [2]string{rec.table, rng}

@@ -30,8 +30,7 @@ func (tx *Tx) UntrackedSnapshot() Reader { return tx.snapshot(false) }
 func (tx *Tx) snapshot(tracked bool) Reader {
 	s := &txReader{tx: tx, writes: maps.Clone(tx.writes), tracked: tracked}
 	for name, p := range s.writes {
-		as := *p
-		s.writes[name] = &as
+		s.writes[name] = new(*p)
 	}
 
 	return s

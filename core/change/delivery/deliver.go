@@ -134,8 +134,7 @@ func (w *write) addNote(note deliveryNote) {
 	case note.options == nil:
 		w.renamed = append(w.renamed, note.renamed)
 	case w.options == nil:
-		options := *note.options
-		w.options = &options
+		w.options = new(*note.options)
 	default:
 		w.options.Add(*note.options)
 	}

@@ -19,8 +19,7 @@ const (
 func WrittenDiffs(r state.Reader, change *model.Change) map[int]string {
 	files := filesToDiff(r, change)
 	diffs := map[int]string{}
-	budget := maxWrittenBytes
-	differ := HostPlan{Budget: &budget}
+	differ := HostPlan{Budget: new(maxWrittenBytes)}
 	for num := change.OrderNum - 1; num >= max(change.OrderNum-maxEarlierChange, 0) && len(files) > 0; num-- {
 		earlier, ok := state.Find[model.Change](r, model.ChangeNumbered(change.HostID, num))
 		if !ok {

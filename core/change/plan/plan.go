@@ -327,8 +327,7 @@ func (p *planner) want(t model.Task, want map[string]any) {
 		return
 	}
 
-	watch := true
-	t.Monitor = &watch
+	t.Monitor = new(true)
 	t.Want = model.ToJSON(want)
 	p.add(t)
 }

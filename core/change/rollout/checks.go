@@ -39,8 +39,7 @@ func (w World) nextCheck(r state.Reader, s status) (next step) {
 		return next
 	}
 
-	ro := *s.RolloutRow
-	return step{rollout: &ro, rows: next.rows, each: w.check}
+	return step{rollout: new(*s.RolloutRow), rows: next.rows, each: w.check}
 }
 
 // hasOpenChanges reports whether a host has unfinished changes in its rollout. Linked settings can add some after the

@@ -256,8 +256,7 @@ func (h History) describeTrack(env *model.EnvironmentRow) model.Track {
 	last, commit := revision.Running(r, env.OrgID, id, 0)
 	doc.Commit = commit
 	if last != nil && h.isVisible(last) {
-		running := h.describe(h.viewer.index.Number(last.ID), last)
-		doc.Revision = &running
+		doc.Revision = new(h.describe(h.viewer.index.Number(last.ID), last))
 	}
 
 	track, hasOwn := state.Get[model.TrackRow](r, env.ID)

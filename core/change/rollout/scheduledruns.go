@@ -108,6 +108,5 @@ func (s status) failLostHosts(r state.Reader) (next step) {
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, reason)
 	}
 
-	ro := *s.RolloutRow
-	return step{rollout: &ro, rows: lost, each: failHost}
+	return step{rollout: new(*s.RolloutRow), rows: lost, each: failHost}
 }

@@ -139,8 +139,7 @@ func (q *sequence) waitOf(row *model.RolloutHostRow) wait {
 	}
 
 	if g.wait == nil {
-		w := q.waitOfGroup(g)
-		g.wait = &w
+		g.wait = new(q.waitOfGroup(g))
 	}
 
 	return *g.wait

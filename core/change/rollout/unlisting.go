@@ -59,8 +59,7 @@ func (w World) startHosts(r state.Reader, s status, ro *model.RolloutRow, rows [
 		return row.Leaving || !s.mustLeaveLists(r, row)
 	})
 	if len(listed) > 0 {
-		unchanged := *s.RolloutRow
-		return step{rollout: &unchanged, rows: listed, each: markLeaving}
+		return step{rollout: new(*s.RolloutRow), rows: listed, each: markLeaving}
 	}
 
 	progress := s.unlisting(r)

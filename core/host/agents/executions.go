@@ -120,8 +120,7 @@ func editOpenExecution(tx *state.Tx, agentID, id string) (*model.ExecutionRow, b
 		return nil, false
 	}
 
-	own := *e
-	return &own, true
+	return new(*e), true
 }
 
 // ClaimExecution handles an agent's request for permission to start an execution. It returns the execution if the agent

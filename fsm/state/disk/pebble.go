@@ -62,8 +62,7 @@ func (Pebble) Open(dir string, o state.DatabaseOptions) (state.Database, error) 
 				o.Fatal(fmt.Errorf("%s is damaged: %w", info.Path, info.Details))
 			},
 			BackgroundError: func(err error) {
-				now := time.Now()
-				fs.failed.Store(&now)
+				fs.failed.Store(new(time.Now()))
 				o.Log.Warn("the rows on disk could not be compacted", "error", err)
 			},
 		},
