@@ -56,17 +56,10 @@ func (d *backgroundDeletion) await(c *call) {
 
 	ctx, cancel := c.waitContext(c.srv.cfg.Store.Local(), min(deletionWait, c.srv.cfg.Timeout/2))
 	defer cancel()
-	for {
-		ws := state.NewWatchSet()
 
-		// On a node that has not applied the mark yet, the object still exists.
-		if orchestrate.IsDeleted(c.srv.cfg.Store.Local().Watched(ws), d.markedID) {
-			return
-		}
-
-		if ws.Wait(ctx) != nil {
-			c.header.Set(spec.HeaderDeleting, "under way")
-			return
-		}
+	// On a node that has not applied the mark yet, the object still exists.
+	isDeleted := func(v *state.View) bool { return orchestrate.IsDeleted(v, d.markedID) }
+	if state.WaitUntil(ctx, c.srv.cfg.Store.Local, isDeleted) != nil {
+		c.header.Set(spec.HeaderDeleting, "under way")
 	}
 }

@@ -300,14 +300,11 @@ func (n *Node) watch(ctx context.Context, f func(*state.View) (time.Duration, er
 			return err
 		}
 
-		wait := ctx
-		cancel := context.CancelFunc(func() {})
 		if pause > 0 {
-			wait, cancel = context.WithTimeout(ctx, pause)
+			changes.WaitAtMost(ctx, pause)
+		} else {
+			_ = changes.Wait(ctx)
 		}
-
-		_ = changes.Wait(wait)
-		cancel()
 	}
 
 	return ctx.Err()
@@ -316,16 +313,11 @@ func (n *Node) watch(ctx context.Context, f func(*state.View) (time.Duration, er
 // waitFor blocks until done returns true for the local state. If ctx ends first, it returns an Unavailable error with
 // the message late.
 func (n *Node) waitFor(ctx context.Context, late string, done func(*state.View) bool) error {
-	for {
-		changes := state.NewWatchSet()
-		if done(n.Local().Watched(changes)) {
-			return nil
-		}
-
-		if changes.Wait(ctx) != nil {
-			return model.Errorf(model.Unavailable, "%s", late)
-		}
+	if state.WaitUntil(ctx, n.Local, done) != nil {
+		return model.Errorf(model.Unavailable, "%s", late)
 	}
+
+	return nil
 }
 
 // startGossip opens the gossip port, unless gossip is disabled, and records the advertised address in n.self. Its

@@ -215,18 +215,16 @@ func (s *Switch) supervise(conn *framed.Conn, agentID string) {
 		cancel()
 	}()
 
-	for {
-		ws := state.NewWatchSet()
-		if _, ok := state.Get[model.Agent](s.cfg.Node.Local().Watched(ws), agentID); !ok {
-			conn.Abort(errors.New("the agent was deleted"))
-			return
-		}
-
-		if ws.Wait(ctx) != nil {
-			conn.Abort(errStopping)
-			return
-		}
+	err := state.WaitUntil(ctx, s.cfg.Node.Local, func(v *state.View) bool {
+		_, exists := state.Get[model.Agent](v, agentID)
+		return !exists
+	})
+	if err != nil {
+		conn.Abort(errStopping)
+		return
 	}
+
+	conn.Abort(errors.New("the agent was deleted"))
 }
 
 var errStopping = errors.New("the node is stopping")

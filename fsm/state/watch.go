@@ -113,6 +113,21 @@ func (ws *WatchSet) WaitAtMost(ctx context.Context, timeout time.Duration) {
 	_ = ws.Wait(ctx) // it only says that nothing has changed
 }
 
+// WaitUntil blocks until done returns true for a view from latest. It calls done again whenever a row that done has
+// read changes. If ctx ends first, it returns the error of Wait.
+func WaitUntil(ctx context.Context, latest func() *View, done func(*View) bool) error {
+	for {
+		ws := NewWatchSet()
+		if done(latest().Watched(ws)) {
+			return nil
+		}
+
+		if err := ws.Wait(ctx); err != nil {
+			return err
+		}
+	}
+}
+
 // changed reports whether one of keys has changed since its index, or may have changed because the history no longer
 // reaches back that far.
 func (s *Store) changed(restores uint64, keys map[changeKey]uint64) bool {

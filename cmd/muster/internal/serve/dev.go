@@ -494,24 +494,18 @@ func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 func (d *dev) administrator(ctx context.Context) (id, file string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, devStartTimeout)
 	defer cancel()
-	n := d.members[0].core.cluster
-	for {
-		ws := state.NewWatchSet()
-		u, err := account.UserByName(n.Local().Watched(ws), adminName)
-		if err == nil {
-			for _, m := range d.members {
-				if _, err := os.Stat(m.cfg.passwordFile()); err == nil {
-					return u.ID, m.cfg.passwordFile(), nil
-				}
-			}
+	admin, err := awaitFirstAdministrator(ctx, d.members[0].core.cluster.Local)
+	if err != nil {
+		return "", "", fmt.Errorf("wait for the first administrator: %w", err)
+	}
 
-			return u.ID, d.members[0].cfg.passwordFile(), nil
-		}
-
-		if err := ws.Wait(ctx); err != nil {
-			return "", "", fmt.Errorf("wait for the first administrator: %w", err)
+	for _, m := range d.members {
+		if _, err := os.Stat(m.cfg.passwordFile()); err == nil {
+			return admin.ID, m.cfg.passwordFile(), nil
 		}
 	}
+
+	return admin.ID, d.members[0].cfg.passwordFile(), nil
 }
 
 // loopback replaces an unspecified address in URLs for this machine.

@@ -277,24 +277,25 @@ func firstPassword(path string) (string, error) {
 // deleteStalePassword waits for the first administrator, and deletes this node's password file if another node created
 // that user. Run it only on nodes that have just become members: later the password may have changed.
 func (c config) deleteStalePassword(ctx context.Context, local func() *state.View, log *slog.Logger) {
-	for {
-		ws := state.NewWatchSet()
-		u, err := account.UserByName(local().Watched(ws), adminName)
-		if err == nil {
-			b, err := os.ReadFile(c.passwordFile())
-			if err != nil || auth.VerifyPassword(u.PasswordHash, strings.TrimSpace(string(b))) {
-				return
-			}
-
-			log.Warn("another node created the first administrator: the password in this file is not in use",
-				"removed", c.passwordFile(), "error", os.Remove(c.passwordFile()))
-			return
-		}
-
-		if ws.Wait(ctx) != nil {
-			return
-		}
+	admin, err := awaitFirstAdministrator(ctx, local)
+	if err != nil {
+		return
 	}
+
+	b, err := os.ReadFile(c.passwordFile())
+	if err == nil && !auth.VerifyPassword(admin.PasswordHash, strings.TrimSpace(string(b))) {
+		log.Warn("another node created the first administrator: the password in this file is not in use",
+			"removed", c.passwordFile(), "error", os.Remove(c.passwordFile()))
+	}
+}
+
+// awaitFirstAdministrator returns the first administrator as soon as the node's own state has that user.
+func awaitFirstAdministrator(ctx context.Context, local func() *state.View) (admin *model.UserRow, err error) {
+	err = state.WaitUntil(ctx, local, func(v *state.View) bool {
+		admin, err = account.UserByName(v, adminName)
+		return err == nil
+	})
+	return admin, err
 }
 
 // leaderStore writes in the leader's term, and reads from this node's memory.

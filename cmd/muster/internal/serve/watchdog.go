@@ -4,9 +4,6 @@ import (
 	"context"
 	"os"
 	"time"
-
-	"github.com/muster-hq/muster/core/tenant/account"
-	"github.com/muster-hq/muster/fsm/state"
 )
 
 // probe is the liveness check for systemd's watchdog. It blocks if the node, its hub or its disk hangs. It doesn't
@@ -38,10 +35,7 @@ func (m *server) waitForAdministrator(ctx context.Context) {
 	m.mu.Lock()
 	c := m.core
 	m.mu.Unlock()
-	for c != nil {
-		ws := state.NewWatchSet()
-		if _, err := account.UserByName(c.cluster.Local().Watched(ws), adminName); err == nil || ws.Wait(ctx) != nil {
-			return
-		}
+	if c != nil {
+		_, _ = awaitFirstAdministrator(ctx, c.cluster.Local) // the node starts even if the time runs out
 	}
 }
