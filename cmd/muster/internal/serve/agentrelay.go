@@ -87,26 +87,30 @@ func (d *agentRelay) handleQuery(ctx context.Context, question []byte) ([]byte, 
 	}
 }
 
+// askLeader sends a question to the leader's duties, and decodes their answer.
+func askLeader[Answer any](ctx context.Context, n *cluster.Node, question any) (answer Answer, err error) {
+	request, err := json.Marshal(question)
+	if err != nil {
+		return answer, err
+	}
+
+	response, err := n.QueryLeader(ctx, request)
+	if err != nil {
+		return answer, err
+	}
+
+	if err := json.Unmarshal(response, &answer); err != nil {
+		return answer, fmt.Errorf("read the leader's response: %w", err)
+	}
+
+	return answer, nil
+}
+
 // agentAPI implements api.Agents by way of the leader.
 type agentAPI struct{ n *cluster.Node }
 
 func (a agentAPI) ask(ctx context.Context, hostID string, q wire.Question) (wire.Answer, error) {
-	body, err := json.Marshal(agentQuestion{Host: hostID, Question: q})
-	if err != nil {
-		return wire.Answer{}, err
-	}
-
-	out, err := a.n.QueryLeader(ctx, body)
-	if err != nil {
-		return wire.Answer{}, err
-	}
-
-	var answer wire.Answer
-	if err := json.Unmarshal(out, &answer); err != nil {
-		return wire.Answer{}, fmt.Errorf("read the leader's response: %w", err)
-	}
-
-	return answer, nil
+	return askLeader[wire.Answer](ctx, a.n, agentQuestion{Host: hostID, Question: q})
 }
 
 // liveQuestion asks the leader for the output of a rollout's running commands.
@@ -117,17 +121,8 @@ type liveQuestion struct {
 }
 
 // live implements api.LiveOutput.
-func (a agentAPI) live(ctx context.Context, orgID, rolloutID, cursor string) (out model.LiveOutput, err error) {
-	answer, err := a.n.QueryLeader(ctx, model.ToJSON(agentQuestion{Live: &liveQuestion{orgID, rolloutID, cursor}}))
-	if err != nil {
-		return out, err
-	}
-
-	if err := json.Unmarshal(answer, &out); err != nil {
-		return out, fmt.Errorf("read the leader's response: %w", err)
-	}
-
-	return out, nil
+func (a agentAPI) live(ctx context.Context, orgID, rolloutID, cursor string) (model.LiveOutput, error) {
+	return askLeader[model.LiveOutput](ctx, a.n, agentQuestion{Live: &liveQuestion{orgID, rolloutID, cursor}})
 }
 
 // fullOutput implements api.FullOutput.

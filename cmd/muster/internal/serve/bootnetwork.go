@@ -5,7 +5,6 @@ import (
 	"crypto/subtle"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -23,6 +22,7 @@ import (
 	"github.com/muster-hq/muster/drivers/pxe"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // bootReportInterval is the interval at which a node with --pxe-listen reports to the leader.
@@ -76,33 +76,17 @@ func (b bootNetwork) Note(organization string, boot model.UnknownBoot) {
 }
 
 // Report implements provision.BootNetwork.
-func (b bootNetwork) Report(ctx context.Context, organization string) (report provision.BootReport, err error) {
-	question, _ := json.Marshal(bootQuestion{Organization: organization, Ask: true}) // these cannot fail
-	answer, err := b.n.QueryLeader(ctx, question)
-	if err != nil {
-		return report, err
-	}
-
-	if err := json.Unmarshal(answer, &report); err != nil {
-		return report, fmt.Errorf("read the leader's response: %w", err)
-	}
-
-	return report, nil
+func (b bootNetwork) Report(ctx context.Context, organization string) (provision.BootReport, error) {
+	return askLeader[provision.BootReport](ctx, b.n, bootQuestion{Organization: organization, Ask: true})
 }
 
 // announce periodically reports this node's network boot address, own, and the unknown machines that it has seen to the
 // leader, until ctx ends.
 func (b bootNetwork) announce(ctx context.Context, organization string, own netip.AddrPort) {
-	for tick := time.Tick(bootReportInterval); ; {
+	for range sleep.Every(ctx, bootReportInterval) {
 		report := provision.BootReport{Services: []netip.AddrPort{own}, Unknown: b.lists.report(organization).Unknown}
 		if question, err := json.Marshal(bootQuestion{Organization: organization, Give: &report}); err == nil {
 			_, _ = b.n.QueryLeader(ctx, question) // the next report has all again
-		}
-
-		select {
-		case <-tick:
-		case <-ctx.Done():
-			return
 		}
 	}
 }

@@ -3,7 +3,6 @@ package serve
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cluster"
@@ -61,16 +60,6 @@ type consoleAPI struct {
 
 // Output implements api.Consoles.
 func (c consoleAPI) Output(ctx context.Context, hostID, after string) (text, cursor string, err error) {
-	question, _ := json.Marshal(consoleQuestion{hostID, after}) // strings cannot fail
-	answer, err := c.n.QueryLeader(ctx, question)
-	if err != nil {
-		return "", "", err
-	}
-
-	var out spec.ConsoleOutput
-	if err := json.Unmarshal(answer, &out); err != nil {
-		return "", "", fmt.Errorf("read the leader's response: %w", err)
-	}
-
-	return out.Text, out.Cursor, nil
+	out, err := askLeader[spec.ConsoleOutput](ctx, c.n, consoleQuestion{hostID, after})
+	return out.Text, out.Cursor, err
 }

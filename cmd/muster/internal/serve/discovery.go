@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/ed25519"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -71,15 +70,9 @@ func (a discoveryAPI) Pending(
 	ctx context.Context, orgID, envID string, codes []string,
 ) (all []enrollment.Candidate, err error) {
 	for q := (pendingQuestion{OrgID: orgID, EnvID: envID, Codes: codes}); ; q.After = all[len(all)-1].Code {
-		question, _ := json.Marshal(agentQuestion{Pending: &q}) // strings cannot fail
-		answer, err := a.n.QueryLeader(ctx, question)
+		page, err := askLeader[pendingPage[enrollment.Candidate]](ctx, a.n, agentQuestion{Pending: &q})
 		if err != nil {
 			return nil, err
-		}
-
-		var page pendingPage[enrollment.Candidate]
-		if err := json.Unmarshal(answer, &page); err != nil {
-			return nil, fmt.Errorf("read the leader's response: %w", err)
 		}
 
 		all = append(all, page.Machines...)
