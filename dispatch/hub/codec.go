@@ -101,37 +101,19 @@ func (d *decoder) take(n int) []byte {
 	return v
 }
 
-func (d *decoder) octet() byte {
-	if v := d.take(1); v != nil {
-		return v[0]
+// number takes the n bytes of a number. After an error they are all zero.
+func (d *decoder) number(n int) []byte {
+	if v := d.take(n); v != nil {
+		return v
 	}
 
-	return 0
+	return make([]byte, n)
 }
 
-func (d *decoder) short() uint16 {
-	if v := d.take(2); v != nil {
-		return binary.BigEndian.Uint16(v)
-	}
-
-	return 0
-}
-
-func (d *decoder) long() uint32 {
-	if v := d.take(4); v != nil {
-		return binary.BigEndian.Uint32(v)
-	}
-
-	return 0
-}
-
-func (d *decoder) longlong() uint64 {
-	if v := d.take(8); v != nil {
-		return binary.BigEndian.Uint64(v)
-	}
-
-	return 0
-}
+func (d *decoder) octet() byte      { return d.number(1)[0] }
+func (d *decoder) short() uint16    { return binary.BigEndian.Uint16(d.number(2)) }
+func (d *decoder) long() uint32     { return binary.BigEndian.Uint32(d.number(4)) }
+func (d *decoder) longlong() uint64 { return binary.BigEndian.Uint64(d.number(8)) }
 
 func (d *decoder) shortstr() string { return string(d.take(int(d.octet()))) }
 

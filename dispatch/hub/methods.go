@@ -63,7 +63,6 @@ func (m methodID) begin() *encoder { return method(m.class(), m.method()) }
 const (
 	codeNoRoute            = 312
 	codeForced             = 320
-	codeInvalidPath        = 402
 	codeAccessRefused      = 403
 	codeNotFound           = 404
 	codeResourceLocked     = 405
@@ -81,38 +80,21 @@ const (
 // codeName returns the name that the AMQP specification defines for a reply code. By convention, the text of an error
 // starts with that name.
 func codeName(code uint16) string {
-	switch code {
-	case codeForced:
-		return "CONNECTION_FORCED"
-	case codeInvalidPath:
-		return "INVALID_PATH"
-	case codeAccessRefused:
-		return "ACCESS_REFUSED"
-	case codeNotFound:
-		return "NOT_FOUND"
-	case codeResourceLocked:
-		return "RESOURCE_LOCKED"
-	case codePreconditionFailed:
-		return "PRECONDITION_FAILED"
-	case codeFrameError:
-		return "FRAME_ERROR"
-	case codeSyntaxError:
-		return "SYNTAX_ERROR"
-	case codeCommandInvalid:
-		return "COMMAND_INVALID"
-	case codeChannelError:
-		return "CHANNEL_ERROR"
-	case codeUnexpectedFrame:
-		return "UNEXPECTED_FRAME"
-	case codeResourceError:
-		return "RESOURCE_ERROR"
-	case codeNotAllowed:
-		return "NOT_ALLOWED"
-	case codeNotImplemented:
-		return "NOT_IMPLEMENTED"
-	default:
-		return "ERROR"
-	}
+	return map[uint16]string{
+		codeForced:             "CONNECTION_FORCED",
+		codeAccessRefused:      "ACCESS_REFUSED",
+		codeNotFound:           "NOT_FOUND",
+		codeResourceLocked:     "RESOURCE_LOCKED",
+		codePreconditionFailed: "PRECONDITION_FAILED",
+		codeFrameError:         "FRAME_ERROR",
+		codeSyntaxError:        "SYNTAX_ERROR",
+		codeCommandInvalid:     "COMMAND_INVALID",
+		codeChannelError:       "CHANNEL_ERROR",
+		codeUnexpectedFrame:    "UNEXPECTED_FRAME",
+		codeResourceError:      "RESOURCE_ERROR",
+		codeNotAllowed:         "NOT_ALLOWED",
+		codeNotImplemented:     "NOT_IMPLEMENTED",
+	}[code]
 }
 
 // amqpError is an error that is sent to the peer with channel.close or connection.close.
@@ -125,7 +107,7 @@ func (e *amqpError) Error() string { return codeName(e.code) + " - " + e.text }
 
 // isChannelError reports whether the error closes only the channel.
 func (e *amqpError) isChannelError() bool {
-	return e.code < 500 && e.code != codeForced && e.code != codeInvalidPath
+	return e.code < 500 && e.code != codeForced
 }
 
 func amqpErrorf(code uint16, format string, args ...any) *amqpError {
