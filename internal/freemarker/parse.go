@@ -1,5 +1,7 @@
 package freemarker
 
+import "slices"
+
 // parser turns pieces into nodes. It panics with *Error.
 type parser struct {
 	src       *source
@@ -37,18 +39,18 @@ func (p *parser) fail(at int, format string, args ...any) {
 	panic(p.src.errorAt(at, ParsePhase, Syntax, format, args...))
 }
 
-func (p *parser) isLoopVariable(name string) bool {
-	for i := len(p.loops) - 1; i >= 0; i-- {
-		if p.loops[i] == name {
-			return true
-		}
-	}
-
-	return false
-}
+func (p *parser) isLoopVariable(name string) bool { return slices.Contains(p.loops, name) }
 
 // exprs starts reading the tokens of a piece.
 func (p *parser) exprs(x *piece) *exprParser { return &exprParser{p: p, toks: x.tokens} }
+
+// soleExpression parses a tag that consists of one expression.
+func (p *parser) soleExpression(x *piece) expr {
+	e := p.exprs(x)
+	of := e.expression()
+	e.end()
+	return of
+}
 
 // expectNoArgs requires that a tag has nothing after its name.
 func (p *parser) expectNoArgs(x *piece) {
@@ -267,27 +269,27 @@ func (p *parser) directive(x *piece) node {
 // ifTag parses an #if with any #elseif clauses and an optional #else.
 func (p *parser) ifTag(x *piece) node {
 	n := &ifNode{}
-	test := func(tag *piece) {
-		e := p.exprs(tag)
-		t := e.expression()
-		e.end()
-		n.arms = append(n.arms, ifArm{t, p.block(x)})
-	}
-
-	test(x)
+	n.arms = append(n.arms, ifArm{p.soleExpression(x), p.block(x)})
 	for p.at("elseif") {
 		p.i++
-		test(p.pieces[p.i-1])
+		n.arms = append(n.arms, ifArm{p.soleExpression(p.pieces[p.i-1]), p.block(x)})
 	}
 
-	if p.at("else") {
-		p.expectNoArgs(p.pieces[p.i])
-		p.i++
-		n.other = p.block(x)
-	}
+	n.other = p.elseBlock(x)
 
 	p.close(x)
 	return n
+}
+
+// elseBlock parses the #else of the tag open, if it has one.
+func (p *parser) elseBlock(open *piece) []node {
+	if !p.at("else") {
+		return nil
+	}
+
+	p.expectNoArgs(p.pieces[p.i])
+	p.i++
+	return p.block(open)
 }
 
 // list parses <#list seq as item>, <#list object as key, value>, a <#list seq> with a nested #items, or the legacy
@@ -297,11 +299,7 @@ func (p *parser) list(x *piece) node {
 	n := &listNode{}
 	if x.name == "foreach" {
 		n.vars.first = e.name("a name")
-		if !e.isWord("in") {
-			e.unexpected("\"in\"")
-		}
-
-		e.take()
+		e.expectWord("in")
 		n.of = e.expression()
 	} else {
 		n.of = e.expression()
@@ -317,11 +315,7 @@ func (p *parser) list(x *piece) node {
 	p.inList++
 	n.body = p.withVars(x, n.vars)
 	p.inList--
-	if p.at("else") {
-		p.expectNoArgs(p.pieces[p.i])
-		p.i++
-		n.other = p.block(x)
-	}
+	n.other = p.elseBlock(x)
 
 	p.close(x)
 	return n
@@ -329,7 +323,7 @@ func (p *parser) list(x *piece) node {
 
 // loopNames reads `as a` or `as k, v`.
 func (e *exprParser) loopNames() loopVars {
-	e.take()
+	e.expectWord("as")
 	v := loopVars{first: e.name("a name")}
 	if e.accept(",") {
 		at := e.peek().start
@@ -366,10 +360,6 @@ func (p *parser) items(x *piece) node {
 	}
 
 	e := p.exprs(x)
-	if !e.isWord("as") {
-		e.unexpected("\"as\"")
-	}
-
 	n := &itemsNode{vars: e.loopNames()}
 	e.end()
 	n.place = place{x.start, x.end}

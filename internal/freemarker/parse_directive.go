@@ -82,9 +82,7 @@ type nodes []node
 // switchTag parses a #switch with its #case clauses and at most one #default. Only white space and comments may precede
 // the first clause, and clauses have no closing tags.
 func (p *parser) switchTag(x *piece) node {
-	e := p.exprs(x)
-	n := &switchNode{of: e.expression(), place: place{x.start, x.end}}
-	e.end()
+	n := &switchNode{of: p.soleExpression(x), place: place{x.start, x.end}}
 
 	// This permits #break inside the cases.
 	p.inSwitch++
@@ -102,9 +100,7 @@ func (p *parser) switchTag(x *piece) node {
 		p.i++
 		c := switchCase{place: place{tag.start, tag.end}}
 		if tag.name == "case" {
-			e := p.exprs(tag)
-			c.value = e.expression()
-			e.end()
+			c.value = p.soleExpression(tag)
 		} else {
 			p.expectNoArgs(tag)
 			defaults++
@@ -359,11 +355,7 @@ func (p *parser) escape(x *piece) node {
 	if x.name == "escape" {
 		e := p.exprs(x)
 		rule := escapeRule{name: e.name("a name")}
-		if !e.isWord("as") {
-			e.unexpected("\"as\"")
-		}
-
-		e.take()
+		e.expectWord("as")
 		rule.body = p.escaped(e.expression())
 		e.end()
 

@@ -77,6 +77,15 @@ func (e *exprParser) isWord(w string) bool {
 	return t.kind == tokName && !t.quoted && t.text == w
 }
 
+// expectWord takes a keyword, such as the "as" of a loop.
+func (e *exprParser) expectWord(w string) {
+	if !e.isWord(w) {
+		e.unexpected("\"" + w + "\"")
+	}
+
+	e.take()
+}
+
 func (e *exprParser) atEnd() bool { return e.peek().kind == tokEnd }
 
 // end requires that nothing follows.
@@ -103,6 +112,15 @@ func (e *exprParser) name(what string) string {
 	}
 
 	return e.take().text
+}
+
+// word takes a name that may also be a reserved word, as after a dot.
+func (e *exprParser) word(what string) *token {
+	if e.peek().kind != tokName {
+		e.unexpected(what)
+	}
+
+	return e.take()
 }
 
 // binaryOp returns the next token as a normalized operator without consuming it, or "" if it is not an operator.
@@ -280,12 +298,7 @@ func (e *exprParser) postfix(x expr) expr {
 		switch t.text {
 		case ".":
 			e.take()
-			n := e.peek()
-			if n.kind != tokName {
-				e.unexpected("a name")
-			}
-
-			e.take()
+			n := e.word("a name")
 			x = &member{place: e.from(x), of: x, name: n.text}
 		case "[":
 			e.take()
@@ -404,12 +417,7 @@ func (e *exprParser) lambdaOr() expr {
 // argument as a key, as in ?string.short or ?string["0.0"].
 func (e *exprParser) builtin(operand expr) expr {
 	e.take()
-	nameToken := e.peek()
-	if nameToken.kind != tokName {
-		e.unexpected("the name of a built-in")
-	}
-
-	e.take()
+	nameToken := e.word("the name of a built-in")
 	spec, ok := findBuiltin(nameToken.text)
 	switch {
 	case !ok:
@@ -436,12 +444,7 @@ func (e *exprParser) builtin(operand expr) expr {
 		}
 	case isOperator && spec.keyed && next.text == ".":
 		e.take()
-		n := e.peek()
-		if n.kind != tokName {
-			e.unexpected("the name of a format")
-		}
-
-		e.take()
+		n := e.word("the name of a format")
 		b.args = []expr{&literal{place{n.start, n.end}, Text(n.text)}}
 		b.byKey = true
 	case isOperator && spec.keyed && next.text == "[":

@@ -61,12 +61,7 @@ func specialVariables() []string {
 
 func (e *exprParser) special() expr {
 	start := e.take().start
-	t := e.peek()
-	if t.kind != tokName {
-		e.unexpected("the name of a special variable")
-	}
-
-	e.take()
+	t := e.word("the name of a special variable")
 
 	// MayUse and other searches of a template's text rely on these being the only spellings.
 	name := strings.Replace(t.text, "dataModel", "data_model", 1)
