@@ -392,9 +392,9 @@ func (n *Node) addPeers(text []byte, from string) {
 }
 
 func decodePeers(text []byte) ([]peerAddr, error) {
-	var peers []peerAddr
-	if err := json.Unmarshal(text, &peers); err != nil {
-		return nil, fmt.Errorf("%w: list of peers: %w", errFrame, err)
+	peers, err := decodeMessage[[]peerAddr]("list of peers", text)
+	if err != nil {
+		return nil, err
 	}
 
 	for _, p := range peers {

@@ -79,10 +79,7 @@ func (n *Node) issueCertificate(ca *pki.Authority, until time.Time) error {
 // medianClock returns the median of the clocks of this node and the voters that respond; with an even number, it picks
 // the later one. majority reports whether this node is a voter and the clocks come from a majority of the voters.
 func (n *Node) medianClock(ctx context.Context) (now time.Time, majority bool) {
-	var others []Member
-	for _, s := range n.otherVoters() {
-		others = append(others, memberOf(s))
-	}
+	others := membersOf(n.otherVoters())
 
 	clocks := []time.Time{n.cfg.Now()}
 	n.fetchInfos(ctx, others, func(_ *Member, in info, err error) {

@@ -282,11 +282,8 @@ func (n *Node) ResetTime(ctx context.Context) error {
 	}
 
 	// This node's clock could be the wrong one, so a majority must confirm it. The node counts as one vote.
-	voters := []Member{}
+	voters := membersOf(n.otherVoters())
 	agree := 1
-	for _, s := range n.otherVoters() {
-		voters = append(voters, memberOf(s))
-	}
 
 	n.fetchInfos(ctx, voters, func(m *Member, report info, err error) {
 		if err != nil {

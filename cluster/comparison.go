@@ -33,21 +33,11 @@ type comparison struct {
 }
 
 func decodeComparisonRequest(text []byte) (comparisonRequest, error) {
-	var request comparisonRequest
-	if err := json.Unmarshal(text, &request); err != nil {
-		return comparisonRequest{}, fmt.Errorf("%w: request for a comparison: %w", errFrame, err)
-	}
-
-	return request, nil
+	return decodeMessage[comparisonRequest]("request for a comparison", text)
 }
 
 func decodeComparison(text []byte) (comparison, error) {
-	var response comparison
-	if err := json.Unmarshal(text, &response); err != nil {
-		return comparison{}, fmt.Errorf("%w: comparison: %w", errFrame, err)
-	}
-
-	return response, nil
+	return decodeMessage[comparison]("comparison", text)
 }
 
 const (

@@ -330,12 +330,7 @@ func (n *Node) sendKeys(body []byte) ([]byte, error) {
 }
 
 func decodeKeyIDs(body []byte) ([]string, error) {
-	var ids []string
-	if err := json.Unmarshal(body, &ids); err != nil {
-		return nil, fmt.Errorf("%w: a request for keys: %w", errFrame, err)
-	}
-
-	return ids, nil
+	return decodeMessage[[]string]("a request for keys", body)
 }
 
 // SnapshotKeys returns the sorted ids of the cluster keys that are needed to read a state in another cluster:

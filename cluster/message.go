@@ -156,6 +156,16 @@ func decodeError(b []byte) error {
 	})
 }
 
+// decodeMessage decodes the JSON that another node has sent. Its errors name the kind of message, and wrap errFrame.
+func decodeMessage[T any](kind string, text []byte) (T, error) {
+	var message, none T
+	if err := json.Unmarshal(text, &message); err != nil {
+		return none, fmt.Errorf("%w: %s: %w", errFrame, kind, err)
+	}
+
+	return message, nil
+}
+
 func encodeResult(r state.Result) []byte {
 	b := []byte{byte(r.Outcome)}
 	b = binary.BigEndian.AppendUint64(b, r.Index)
