@@ -60,8 +60,13 @@ func TestProgramsUseTheTypedClientForFixedRoutes(t *testing.T) {
 	}
 }
 
-// isFixedOperation reports whether a node is a client.Op whose name and level are known at compile time.
+// isFixedOperation reports whether a node makes a client.Op whose name and level are known at compile time.
 func isFixedOperation(node ast.Node) bool {
+	if call, ok := node.(*ast.CallExpr); ok && types.ExprString(call.Fun) == "s.operation" {
+		_, isConstant := call.Args[0].(*ast.BasicLit)
+		return isConstant
+	}
+
 	literal, ok := node.(*ast.CompositeLit)
 	if !ok || literal.Type == nil || types.ExprString(literal.Type) != "client.Op" {
 		return false

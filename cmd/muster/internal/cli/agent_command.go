@@ -188,8 +188,8 @@ func discovery(s *session) error {
 		return err
 	}
 
-	var d spec.Discovery
-	if err := s.cl.Call(s.ctx, op, &d); err != nil {
+	d, err := receive[spec.Discovery](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -221,7 +221,7 @@ func discovery(s *session) error {
 	}
 
 	s.note("# Run this command on each machine, then see muster agent list. It contains no secret.")
-	_, err := fmt.Fprintln(s.out.W, d.Line)
+	_, err = fmt.Fprintln(s.out.W, d.Line)
 	return err
 }
 

@@ -194,8 +194,8 @@ func expandRequest(s *session, op *client.Op) error {
 // printExpansion prints an application with its templates rendered for one host. By default it prints YAML without the
 // empty fields.
 func printExpansion(s *session, op client.Op) error {
-	var doc []byte
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[[]byte](s, op)
+	if err != nil {
 		return err
 	}
 

@@ -42,8 +42,8 @@ func appSchemaCommand() command {
 // showType prints the documentation of a resource type: its description, its attributes and an example. With
 // --json-schema, it prints only the JSON Schema.
 func showType(s *session, op client.Op) error {
-	var c spec.ResourceType
-	if err := s.cl.Call(s.ctx, op, &c); err != nil {
+	c, err := receive[spec.ResourceType](s, op)
+	if err != nil {
 		return err
 	}
 

@@ -75,8 +75,8 @@ func showApplication(s *session, op client.Op) error {
 		op.Query = withParam(op.Query, "contents")
 	}
 
-	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 

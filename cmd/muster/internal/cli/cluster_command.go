@@ -170,8 +170,8 @@ directory, which stays there until you delete it.`,
 }
 
 func finalizeUpgrade(s *session, op client.Op) error {
-	var result spec.FinalizedUpgrade
-	if err := s.cl.Call(s.ctx, op, &result); err != nil {
+	result, err := receive[spec.FinalizedUpgrade](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -185,7 +185,7 @@ func finalizeUpgrade(s *session, op client.Op) error {
 		format = "There is nothing to finalize. The schema is already %d.\n"
 	}
 
-	_, err := fmt.Fprintf(s.out.W, format, result.Schema)
+	_, err = fmt.Fprintf(s.out.W, format, result.Schema)
 	return err
 }
 

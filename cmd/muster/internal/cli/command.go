@@ -382,8 +382,8 @@ func (c command) printResponse(s *session, op client.Op) (answer []byte, err err
 
 	// Columns without the list option mean that the response is a single object.
 	if c.columns != nil && !c.raw {
-		var doc json.RawMessage
-		if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		doc, err := receive[json.RawMessage](s, op)
+		if err != nil {
 			return nil, err
 		}
 

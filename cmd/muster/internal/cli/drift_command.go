@@ -87,8 +87,8 @@ You can restore the desired state (reapply), keep the change (adopt), or tolerat
 // showSync prints the status of a host with its reason. JSON and YAML instead show everything that keeps the host from
 // being in sync.
 func showSync(s *session, op client.Op) error {
-	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -202,8 +202,8 @@ func showDrift(s *session) error {
 		}
 	}
 
-	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 

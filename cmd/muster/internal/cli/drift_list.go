@@ -82,8 +82,8 @@ func readDrift(s *session, op client.Op, by string) (model.DriftList, error) {
 	op.Query.Set("sort", "name")
 	var groups []model.DriftGroup
 	for {
-		var page model.DriftList
-		if err := s.cl.Call(s.ctx, op, &page); err != nil {
+		page, err := receive[model.DriftList](s, op)
+		if err != nil {
 			return page, err
 		}
 

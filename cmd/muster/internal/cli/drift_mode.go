@@ -68,8 +68,8 @@ func driftMode(s *session) error {
 	}
 
 	// level is a type such as "host" or "environment", and its routes use the plural.
-	show := client.Op{Name: level + "s.show"}
-	if err := s.fill(&show, nil); err != nil {
+	show, err := s.operation(level+"s.show", nil)
+	if err != nil {
 		return err
 	}
 

@@ -129,8 +129,8 @@ func waiverRequest(s *session, op *client.Op) error {
 // phrase did, such as "waived".
 func printWaiver(did string) func(*session, client.Op) error {
 	return func(s *session, op client.Op) error {
-		var doc json.RawMessage
-		if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		doc, err := receive[json.RawMessage](s, op)
+		if err != nil {
 			return err
 		}
 
@@ -224,8 +224,8 @@ func adoptDrift(s *session, op client.Op) error {
 		}
 	}
 
-	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 

@@ -7,7 +7,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -104,13 +103,13 @@ func addDefaultWaves(s *session, doc map[string]any, _ string) error {
 
 // environmentGates prints an environment's gates. If flags specify new values, it stores them first.
 func environmentGates(s *session) error {
-	op := client.Op{Name: "environments.show"}
-	if err := s.fill(&op, s.args); err != nil {
+	op, err := s.operation("environments.show", s.args)
+	if err != nil {
 		return err
 	}
 
-	var env model.Environment
-	if err := s.cl.Call(s.ctx, op, &env); err != nil {
+	env, err := receive[model.Environment](s, op)
+	if err != nil {
 		return err
 	}
 

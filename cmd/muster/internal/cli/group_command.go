@@ -141,8 +141,8 @@ These commands act on the organization unless you pass --env or --host.`,
 // noteInvited prints a note if the named user was only invited to the group instead of added, because the name may be
 // misspelled.
 func noteInvited(s *session, show client.Op, name string) error {
-	var now model.Group
-	if err := s.cl.Call(s.ctx, show, &now); err != nil {
+	now, err := receive[model.Group](s, show)
+	if err != nil {
 		return err
 	}
 

@@ -164,13 +164,13 @@ func cloneHost(s *session) error {
 		return err
 	}
 
-	op := client.Op{Name: "hosts.clone"}
-	if err := s.fill(&op, []string{source}); err != nil {
+	op, err := s.operation("hosts.clone", []string{source})
+	if err != nil {
 		return err
 	}
 
-	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -242,8 +242,8 @@ func packageVariant(route, use, help string) command {
 
 // showHost prints a host. A table is followed by the host's failed tasks, and by commands that help to fix them.
 func showHost(s *session, op client.Op) error {
-	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 

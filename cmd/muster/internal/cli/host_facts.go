@@ -66,8 +66,8 @@ func decideFacts(verb, help string, waits waiting) command {
 
 // printFactReview prints a review. The machine has chosen the names and values of its claims, so they are quoted.
 func printFactReview(s *session, op client.Op) error {
-	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -98,7 +98,7 @@ func printFactReview(s *session, op client.Op) error {
 		fmt.Fprintf(&out, "  %s: %q -> %q\n", output.OneLine(claim.Name), claim.Accepted, claim.Reported)
 	}
 
-	_, err := io.WriteString(s.out.W, out.String())
+	_, err = io.WriteString(s.out.W, out.String())
 	s.note("If the machine is what it claims to be, run: muster host facts %s --approve %s",
 		model.ShellWord(op.Params["env"]+"/"+op.Params["host"]), review.ID)
 	return err

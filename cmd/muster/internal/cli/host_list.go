@@ -114,8 +114,8 @@ func printHostsForTool(s *session, selector string) error {
 		return err
 	}
 
-	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 

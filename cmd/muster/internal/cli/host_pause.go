@@ -16,8 +16,8 @@ const confirmTimeout = 15 * time.Second
 
 // pauseHost pauses one host, and leaves the confirmation to waitForPauses.
 func pauseHost(s *session, op client.Op) error {
-	var pause json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &pause); err != nil {
+	pause, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 

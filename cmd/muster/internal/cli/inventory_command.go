@@ -165,8 +165,8 @@ func resolveTimes(s *session, op *client.Op) error {
 // acrossHosts returns an operation on the hosts that --selector selects. The command's first argument, if any, is sent
 // as the given query parameter.
 func (s *session) acrossHosts(route, parameter string) (client.Op, error) {
-	op := client.Op{Name: route}
-	if err := s.fill(&op, nil); err != nil {
+	op, err := s.operation(route, nil)
+	if err != nil {
 		return op, err
 	}
 
@@ -227,8 +227,8 @@ func listDocuments(s *session) error {
 }
 
 func showDocument(s *session, op client.Op) error {
-	var d spec.Document
-	if err := s.cl.Call(s.ctx, op, &d); err != nil {
+	d, err := receive[spec.Document](s, op)
+	if err != nil {
 		return err
 	}
 

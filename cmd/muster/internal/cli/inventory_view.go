@@ -170,14 +170,14 @@ func queryView(s *session) error {
 		return usagef("specify the view as DESIGN/VIEW: see muster inventory view list")
 	}
 
-	op := client.Op{Name: "inventory.designs.views.show"}
-	if err := s.fill(&op, []string{design, view}); err != nil {
+	op, err := s.operation("inventory.designs.views.show", []string{design, view})
+	if err != nil {
 		return err
 	}
 
 	op.Query.Set("q", s.selector(s.text("selector")))
-	var result spec.ViewResult
-	if err := s.cl.Call(s.ctx, op, &result); err != nil {
+	result, err := receive[spec.ViewResult](s, op)
+	if err != nil {
 		return err
 	}
 

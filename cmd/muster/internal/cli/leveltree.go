@@ -21,8 +21,8 @@ type treeRow struct {
 // printTree calls a route that returns objects nested by organization, environment and host. For tables and CSV, rows
 // flattens the tree into one line per object. Other formats print the response itself.
 func printTree[T any](s *session, op client.Op, rows func(tree T) []treeRow, cols []output.Column) error {
-	var whole json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
+	whole, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 

@@ -76,14 +76,14 @@ user opens it in a browser, or pastes it into muster account mfa enroll.`,
 		raw:     true,
 		request: confirmPassword,
 		send: func(s *session, op client.Op) error {
-			var link spec.EnrollmentLink
-			if err := s.cl.Call(s.ctx, op, &link); err != nil {
+			link, err := receive[spec.EnrollmentLink](s, op)
+			if err != nil {
 				return err
 			}
 
 			s.reported = true
 			s.note("send this link to %s; it works once, until %s", s.args[0], link.Expires)
-			_, err := fmt.Fprintf(s.out.W, "%s/account/enroll#token=%s\n", strings.TrimSuffix(s.cl.URL(), "/api"), link.Token)
+			_, err = fmt.Fprintf(s.out.W, "%s/account/enroll#token=%s\n", strings.TrimSuffix(s.cl.URL(), "/api"), link.Token)
 			return err
 		},
 	}

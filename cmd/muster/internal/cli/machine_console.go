@@ -45,8 +45,8 @@ secrets. After a failed installation, the output also includes the end of the in
 }
 
 func saveScreenshot(s *session, op client.Op) error {
-	var png []byte
-	if err := s.cl.Call(s.ctx, op, &png); err != nil {
+	png, err := receive[[]byte](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -95,8 +95,8 @@ func printConsole(s *session, op client.Op) error {
 }
 
 func printVNCAddress(s *session, op client.Op) error {
-	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -113,6 +113,6 @@ func printVNCAddress(s *session, op client.Op) error {
 		return errors.New("the machine has no console")
 	}
 
-	_, err := fmt.Fprintln(s.out.W, net.JoinHostPort(at.Hostname, at.Port))
+	_, err = fmt.Fprintln(s.out.W, net.JoinHostPort(at.Hostname, at.Port))
 	return err
 }

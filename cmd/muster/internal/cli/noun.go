@@ -108,8 +108,8 @@ func (n noun) createFrom() command {
 			return nil
 		},
 		send: func(s *session, op client.Op) error {
-			var doc json.RawMessage
-			if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+			doc, err := receive[json.RawMessage](s, op)
+			if err != nil {
 				return err
 			}
 

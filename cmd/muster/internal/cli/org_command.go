@@ -189,8 +189,8 @@ func suspensionBody(s *session, op *client.Op) error {
 // noteSuspension returns a function that calls a route, and says what happened to the organization.
 func noteSuspension(done string) func(*session, client.Op) error {
 	return func(s *session, op client.Op) error {
-		var doc []byte
-		if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		doc, err := receive[[]byte](s, op)
+		if err != nil {
 			return err
 		}
 

@@ -170,8 +170,8 @@ func listPlatformObjects(s *session, op client.Op) error {
 }
 
 func printDHCP(s *session, op client.Op) error {
-	var answer json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &answer); err != nil {
+	answer, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -189,7 +189,7 @@ func printDHCP(s *session, op client.Op) error {
 		parts = append(parts, fmt.Sprintf("# %s: %s\n%s", server.Name, server.Place, server.Lines))
 	}
 
-	_, err := fmt.Fprint(s.out.W, strings.Join(parts, "\n"))
+	_, err = fmt.Fprint(s.out.W, strings.Join(parts, "\n"))
 	if len(doc.Nodes) > 1 {
 		s.note("this configuration points to %s; you can also use %s", doc.Nodes[0], strings.Join(doc.Nodes[1:], " or "))
 	}

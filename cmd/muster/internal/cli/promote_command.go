@@ -64,8 +64,8 @@ func promote(s *session) error {
 		return showPromotionDiff(s)
 	}
 
-	op := client.Op{Name: "promotion.start"}
-	if err := s.fill(&op, s.args); err != nil {
+	op, err := s.operation("promotion.start", s.args)
+	if err != nil {
 		return err
 	}
 
@@ -82,8 +82,8 @@ func promote(s *session) error {
 
 // callTrackChange sends a promotion or a return to an earlier time, and says what it has started.
 func (s *session) callTrackChange(op client.Op) error {
-	var change model.TrackChange
-	if err := s.cl.Call(s.ctx, op, &change); err != nil {
+	change, err := receive[model.TrackChange](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -119,13 +119,13 @@ func showPromotionDiff(s *session) error {
 		return usagef("--diff only shows the changes, so --%s would have no effect: omit one of them", name)
 	}
 
-	op := client.Op{Name: "promotion.diff.show"}
-	if err := s.fill(&op, s.args); err != nil {
+	op, err := s.operation("promotion.diff.show", s.args)
+	if err != nil {
 		return err
 	}
 
-	var diff model.PromotionDiff
-	if err := s.cl.Call(s.ctx, op, &diff); err != nil {
+	diff, err := receive[model.PromotionDiff](s, op)
+	if err != nil {
 		return err
 	}
 

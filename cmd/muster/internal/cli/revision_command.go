@@ -80,8 +80,8 @@ func readNewest[T any](s *session, op client.Op) ([]T, error) {
 			op.Query.Set("limit", strconv.Itoa(min(limit-len(all), pageSize)))
 		}
 
-		var list spec.List[T]
-		if err := s.cl.Call(s.ctx, op, &list); err != nil {
+		list, err := receive[spec.List[T]](s, op)
+		if err != nil {
 			return nil, err
 		}
 
@@ -135,8 +135,8 @@ func abbreviated(rev model.Revision) model.Revision {
 }
 
 func showRevision(s *session, op client.Op) error {
-	var rev model.RevisionDetails
-	if err := s.cl.Call(s.ctx, op, &rev); err != nil {
+	rev, err := receive[model.RevisionDetails](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -236,8 +236,8 @@ func revisionHostLines(heading string, hosts model.RevisionHosts) []string {
 }
 
 func showRevisionDiff(s *session, op client.Op) error {
-	var diff model.RevisionDiff
-	if err := s.cl.Call(s.ctx, op, &diff); err != nil {
+	diff, err := receive[model.RevisionDiff](s, op)
+	if err != nil {
 		return err
 	}
 

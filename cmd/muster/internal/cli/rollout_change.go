@@ -108,8 +108,8 @@ func isNumber(argument string) bool {
 // callForChange calls the route of c for the newest change of --host that belongs to the rollout in the argument, if
 // there is one, and that isCandidate accepts, which may be nil. adjective describes such changes in the error.
 func callForChange(s *session, c command, adjective string, isCandidate func(model.ChangeView) bool) error {
-	op := client.Op{Name: "host.changes.list"}
-	if err := s.fill(&op, nil); err != nil {
+	op, err := s.operation("host.changes.list", nil)
+	if err != nil {
 		return err
 	}
 
@@ -200,8 +200,8 @@ func listChanges(s *session) error {
 		return usagef("--state can only be open when you pass --host: omit --state to list all changes")
 	}
 
-	op := client.Op{Name: "host.changes.list"}
-	if err := s.fill(&op, nil); err != nil {
+	op, err := s.operation("host.changes.list", nil)
+	if err != nil {
 		return err
 	}
 
@@ -255,8 +255,8 @@ func listChanges(s *session) error {
 
 // showChange prints a change. A table is followed by the change's tasks, each with its error or its reason for waiting.
 func showChange(s *session, op client.Op) error {
-	var whole json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
+	whole, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -266,7 +266,7 @@ func showChange(s *session, op client.Op) error {
 		cols = append(cols, retry...)
 	}
 
-	err := s.out.PrintOne(whole, cols)
+	err = s.out.PrintOne(whole, cols)
 	if err != nil || !s.out.IsTabular() {
 		return err
 	}

@@ -119,8 +119,8 @@ func rolloutFilterFlags(f *pflag.FlagSet) {
 
 // listRollouts implements "muster rollout list".
 func listRollouts(s *session) error {
-	op := client.Op{Name: "rollouts.list"}
-	if err := s.fill(&op, nil); err != nil {
+	op, err := s.operation("rollouts.list", nil)
+	if err != nil {
 		return err
 	}
 
@@ -210,8 +210,8 @@ func controlRollout(s *session, verb string) error {
 
 // callRollout calls an operation that returns a rollout, and prints the rollout.
 func (s *session) callRollout(op client.Op) error {
-	var ro model.Rollout
-	if err := s.cl.Call(s.ctx, op, &ro); err != nil {
+	ro, err := receive[model.Rollout](s, op)
+	if err != nil {
 		return err
 	}
 

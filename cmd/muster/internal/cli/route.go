@@ -65,6 +65,13 @@ func (s *session) fill(op *client.Op, args []string) error {
 	return nil
 }
 
+// operation returns a request for a route, which fill has completed.
+func (s *session) operation(route string, args []string) (client.Op, error) {
+	op := client.Op{Name: route}
+	err := s.fill(&op, args)
+	return op, err
+}
+
 // queryParameterOf returns the name of the query parameter that a flag sets.
 func queryParameterOf(flag string) string {
 	if k := syntax.KindOfParam(flag); k.Flag == flag {

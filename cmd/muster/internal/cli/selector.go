@@ -107,8 +107,8 @@ func (s *session) hostSelector() (string, error) {
 
 // fleetOperation returns an operation for an organization-wide route, with query as its host selector.
 func (s *session) fleetOperation(route, selector string) (client.Op, error) {
-	op := client.Op{Name: route}
-	if err := s.fill(&op, nil); err != nil {
+	op, err := s.operation(route, nil)
+	if err != nil {
 		return op, err
 	}
 
@@ -148,8 +148,8 @@ func readHostPages(s *session, op client.Op) (spec.HostList, error) {
 	op.Query.Set("limit", cmp.Or(op.Query.Get("limit"), strconv.Itoa(fleetPage)))
 	hosts := []model.HostSummary{}
 	for {
-		var page spec.HostList
-		if err := s.cl.Call(s.ctx, op, &page); err != nil {
+		page, err := receive[spec.HostList](s, op)
+		if err != nil {
 			return page, err
 		}
 

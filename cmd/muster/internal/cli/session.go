@@ -161,3 +161,9 @@ func readSecret(path string) (string, error) {
 func printStructs[T any](s *session, list []T, cols []output.Column) error {
 	return s.printList(output.Documents(list), cols)
 }
+
+// receive sends a request, and returns its response as a T.
+func receive[T any](s *session, op client.Op) (response T, err error) {
+	err = s.cl.Call(s.ctx, op, &response)
+	return response, err
+}

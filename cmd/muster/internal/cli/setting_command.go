@@ -97,12 +97,12 @@ func settingColumns() []output.Column {
 
 // showSetting prints a setting or a secret of one level.
 func showSetting(s *session, op client.Op) error {
-	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return s.explainMissing(op, err)
 	}
 
-	err := s.out.PrintOne(doc, settingColumns())
+	err = s.out.PrintOne(doc, settingColumns())
 	if s.out.IsTabular() && isSecret(doc) && s.peek("show-secrets") != "true" {
 		s.note("The value is masked. To see it, pass --show-secrets.")
 	}
@@ -526,8 +526,8 @@ func shownSetting(s *session, bulk client.Op) string {
 // explain implements "muster setting explain". It prints a setting's effective value. A table is followed by the
 // candidates: the values at each level, and why they do or don't apply.
 func explain(s *session, op client.Op) error {
-	var response json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &response); err != nil {
+	response, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 

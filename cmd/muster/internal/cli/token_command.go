@@ -196,8 +196,8 @@ func printInstallLine(s *session, op client.Op) error {
 		return printToken(s, op)
 	}
 
-	var t spec.EnrollToken
-	if err := s.cl.Call(s.ctx, op, &t); err != nil {
+	t, err := receive[spec.EnrollToken](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -221,14 +221,14 @@ func printInstallLine(s *session, op client.Op) error {
 		text = "#!/bin/sh\n" + text
 	}
 
-	_, err := fmt.Fprintln(s.out.W, text)
+	_, err = fmt.Fprintln(s.out.W, text)
 	return err
 }
 
 // printToken prints only the token, so that it can be written to a file, unless -o is given.
 func printToken(s *session, op client.Op) error {
-	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -236,6 +236,6 @@ func printToken(s *session, op client.Op) error {
 		return s.out.PrintDocument(doc)
 	}
 
-	_, err := fmt.Fprintln(s.out.W, output.Field(output.Parse(doc), "token"))
+	_, err = fmt.Fprintln(s.out.W, output.Field(output.Parse(doc), "token"))
 	return err
 }

@@ -51,8 +51,8 @@ read or set, and the hosts where they had root access.`,
 
 // offboard calls the route, and prints the report with the new secrets of transferred keys.
 func offboard(s *session, op client.Op) error {
-	var report model.Offboarding
-	if err := s.cl.Call(s.ctx, op, &report); err != nil {
+	report, err := receive[model.Offboarding](s, op)
+	if err != nil {
 		return err
 	}
 

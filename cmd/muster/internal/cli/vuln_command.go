@@ -77,8 +77,8 @@ func listVulnerabilities(s *session) error {
 		return err
 	}
 
-	var doc spec.VulnerabilityList
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[spec.VulnerabilityList](s, op)
+	if err != nil {
 		return err
 	}
 

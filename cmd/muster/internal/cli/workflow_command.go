@@ -318,8 +318,8 @@ func listWorkflows(s *session, op client.Op) error {
 }
 
 func showWorkflow(s *session, op client.Op) error {
-	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 

@@ -64,8 +64,8 @@ func runColumns() []output.Column {
 // runWorkflow implements "muster workflow run".
 func runWorkflow(s *session) error {
 	name := s.args[len(s.args)-1]
-	op := client.Op{Name: "workflows.run"}
-	if err := s.fill(&op, []string{name}); err != nil {
+	op, err := s.operation("workflows.run", []string{name})
+	if err != nil {
 		return err
 	}
 
@@ -80,8 +80,8 @@ func runWorkflow(s *session) error {
 		}
 	}
 
-	var run model.WorkflowRun
-	if err := s.cl.Call(s.ctx, op, &run); err != nil {
+	run, err := receive[model.WorkflowRun](s, op)
+	if err != nil {
 		return err
 	}
 
