@@ -37,6 +37,12 @@ func hasPassword(s *session) bool {
 // and one-time codes. Linking a login at an OpenID provider needs a browser, so it has no command.
 func accountCommand() command {
 	code := func(s *session) (string, error) { return s.ask("Code", "code", "type it, or pipe it in") }
+	codeAsBody := func(s *session, op *client.Op) error {
+		text, err := code(s)
+		op.Body = map[string]string{"code": text}
+		return err
+	}
+
 	return command{
 		use:   "account",
 		short: "Manage your own account: sessions, invitations and one-time codes",
@@ -139,15 +145,10 @@ func accountCommand() command {
 						columns: output.Columns("SECRET", "secret", "URI", "uri"),
 					},
 					{
-						use:   "confirm",
-						short: "Turn on one-time codes by entering the first code from your authenticator app",
-						route: "account.totp.confirm",
-						request: func(s *session, op *client.Op) (err error) {
-							var text string
-							text, err = code(s)
-							op.Body = map[string]string{"code": text}
-							return err
-						},
+						use:     "confirm",
+						short:   "Turn on one-time codes by entering the first code from your authenticator app",
+						route:   "account.totp.confirm",
+						request: codeAsBody,
 					},
 					{
 						use:     "enroll",
@@ -157,15 +158,11 @@ func accountCommand() command {
 						columns: output.Columns("SECRET", "secret", "URI", "uri"),
 					},
 					{
-						use:   "verify",
-						short: "Confirm your current login by entering a one-time code",
-						route: "account.totp.verify",
-						request: func(s *session, op *client.Op) error {
-							text, err := code(s)
-							op.Body = map[string]string{"code": text}
-							return err
-						},
-						send: reports("confirmed your login"),
+						use:     "verify",
+						short:   "Confirm your current login by entering a one-time code",
+						route:   "account.totp.verify",
+						request: codeAsBody,
+						send:    reports("confirmed your login"),
 					},
 					{
 						use:   "off",

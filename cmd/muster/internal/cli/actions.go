@@ -222,7 +222,7 @@ func (s *session) confirmAction(action string, plan *model.Plan, selection spec.
 		environments = append(environments, host.Environment)
 	}
 
-	environments = slices.Compact(slices.Sorted(slices.Values(environments)))
+	environments = model.Union(environments)
 	sideEffect := ""
 	if action != "remove" {
 		sideEffect = uninstallText(plan, action == "label" || action == "move")

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"encoding/json"
 	"fmt"
 	"os"
 	"time"
@@ -97,12 +96,7 @@ func verifyAudit(s *session) error {
 
 // printAuditReport prints the chains and problems in a report, and returns an error if there are problems.
 func printAuditReport(s *session, report auditexport.Report, period auditexport.Period) error {
-	var chains []json.RawMessage
-	for _, chain := range report.Chains {
-		chains = append(chains, model.ToJSON(chain))
-	}
-
-	err := s.printList(chains,
+	err := printStructs(s, report.Chains,
 		output.Columns("CHAIN", "chain", "BATCHES", "batches", "RECORDS", "records", "FROM", "start", "TO", "end"))
 	if err != nil {
 		return err

@@ -203,13 +203,18 @@ func reports(done string) func(s *session, op client.Op) error {
 			text = fmt.Sprintf(done, s.args[0])
 		}
 
-		if s.out.IsDocument() {
-			return s.out.PrintValue(map[string]any{"success": true, "result": text})
-		}
-
-		_, err := fmt.Fprintln(s.out.W, text)
-		return err
+		return printSuccess(s, text)
 	}
+}
+
+// printSuccess prints the result of a command that has no document to show.
+func printSuccess(s *session, result string) error {
+	if s.out.IsDocument() {
+		return s.out.PrintValue(map[string]any{"success": true, "result": result})
+	}
+
+	_, err := fmt.Fprintln(s.out.W, result)
+	return err
 }
 
 // statusTimeout is how long a node may take to report the cluster's status, which includes querying its peers.

@@ -55,12 +55,7 @@ func probeHealth(s *session) error {
 		return err
 	}
 
-	if s.out.IsDocument() {
-		return s.out.PrintValue(map[string]any{"success": true, "result": state})
-	}
-
-	_, err := fmt.Fprintln(s.out.W, state)
-	return err
+	return printSuccess(s, state)
 }
 
 // errNotReady is wrapped by the error for a node that responds to a probe, but does not work.

@@ -117,7 +117,6 @@ func (s *session) readEditable(op client.Op) editable {
 // editedFields returns the names of the fields that differ, in alphabetical order.
 func editedFields(before, after editable) []string {
 	names := model.Union(slices.Collect(maps.Keys(before)), slices.Collect(maps.Keys(after)))
-	slices.Sort(names)
 	return slices.DeleteFunc(names, func(name string) bool { return reflect.DeepEqual(before[name], after[name]) })
 }
 

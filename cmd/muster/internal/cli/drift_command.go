@@ -304,9 +304,7 @@ func fileDiff(s *session, host map[string]string, id string) (text string, more 
 		b.WriteString("\n")
 	}
 
-	for line := range strings.Lines(diff.Diff) {
-		b.WriteString(output.OneLine(strings.TrimSuffix(line, "\n")) + "\n")
-	}
+	writeIndented(&b, "", diff.Diff)
 
 	return b.String(), true
 }
@@ -329,9 +327,7 @@ func playbookDiffs(s *session, host map[string]string, name string) string {
 	var b strings.Builder
 	for _, file := range status.Diffs {
 		b.WriteString("\n")
-		for line := range strings.Lines(file.Diff) {
-			b.WriteString(output.OneLine(strings.TrimSuffix(line, "\n")) + "\n")
-		}
+		writeIndented(&b, "", file.Diff)
 	}
 
 	return b.String()

@@ -297,7 +297,5 @@ func writeAdoption(b *strings.Builder, a *model.Adoption) {
 		fmt.Fprintf(b, "  %s\n", output.OneLine(edit))
 	}
 
-	for line := range strings.Lines("\n" + a.Diff + "\n") {
-		fmt.Fprintln(b, output.OneLine(strings.TrimSuffix(line, "\n")))
-	}
+	writeIndented(b, "", "\n"+a.Diff+"\n")
 }

@@ -1,10 +1,6 @@
 package cli
 
-import (
-	"time"
-
-	"github.com/muster-hq/muster/api/client"
-)
+import "time"
 
 const observeHelp = `Put hosts into observe mode. The agent of an observed host changes nothing, whatever its roles say,
 and reports each difference from the desired state as drift. It runs no playbook, plugin or handler,
@@ -25,7 +21,7 @@ func hostObserveCommand() command {
 		route:   "hosts.observe",
 		waits:   waitsForAll,
 		example: "  muster host observe web1\n  muster host observe -l 'env:Prod tier=db'",
-		send:    startModeSwitch,
+		send:    startRollout,
 	}
 }
 
@@ -39,11 +35,6 @@ func hostManageCommand() command {
 		asks:    true,
 		timeout: time.Hour,
 		example: "  muster host manage web1 --dry-run\n  muster host manage -l 'mode:observed tier=web' --batch 1",
-		send:    startModeSwitch,
+		send:    startRollout,
 	}
-}
-
-func startModeSwitch(s *session, op client.Op) error {
-	s.reported = true // the mode is not switched until the rollout has succeeded
-	return s.callRollout(op)
 }

@@ -42,10 +42,7 @@ func hostRetireCommand() command {
 			op.Body = action
 			return nil
 		},
-		send: func(s *session, op client.Op) error {
-			s.reported = true // the host is not retired until its rollout has succeeded
-			return s.callRollout(op)
-		},
+		send: startRollout,
 	}
 }
 

@@ -449,9 +449,7 @@ func taskDetails(t *model.PlanTask) string {
 		fmt.Fprintf(b, "     %s\n", output.OneLine(t.Note))
 	}
 
-	for line := range strings.Lines(t.Diff) {
-		fmt.Fprintf(b, "     %s\n", output.OneLine(strings.TrimSuffix(line, "\n")))
-	}
+	writeIndented(b, "     ", t.Diff)
 
 	return b.String()
 }

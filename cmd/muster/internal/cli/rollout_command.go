@@ -248,6 +248,12 @@ func (s *session) callRollout(op client.Op) error {
 	return nil
 }
 
+// startRollout is the send function of a command whose only result is a rollout.
+func startRollout(s *session, op client.Op) error {
+	s.reported = true // nothing is done until the rollout has succeeded
+	return s.callRollout(op)
+}
+
 // noteAfterCancel says which hosts keep the revisions of a canceled rollout, and how to take the revisions off them.
 func noteAfterCancel(s *session, org string, ro model.Rollout) {
 	if ro.Counts.Running > 0 {

@@ -253,9 +253,7 @@ func writePlanOperations(b *strings.Builder, all []model.PlanOperations) {
 		fmt.Fprintf(b, "\n%s\n", output.OneLine(where))
 		for i, op := range p.Operations {
 			fmt.Fprintf(b, "  %d. %s\n", i+1, output.OneLine(strings.TrimSuffix(op.Title+": "+op.Command, ": ")))
-			for line := range strings.Lines(op.Script) {
-				fmt.Fprintf(b, "       %s\n", output.OneLine(strings.TrimSuffix(line, "\n")))
-			}
+			writeIndented(b, "       ", op.Script)
 
 			if op.Error != "" {
 				fmt.Fprintf(b, "     would fail: %s\n", output.OneLine(op.Error))
