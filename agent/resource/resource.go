@@ -61,6 +61,12 @@ type Ref struct{ Type, ID string }
 // Empty reports whether nothing differs.
 func (d Diff) Empty() bool { return len(d.Expected) == 0 }
 
+// Has reports whether an attribute differs.
+func (d Diff) Has(key string) bool {
+	_, ok := d.Expected[key]
+	return ok
+}
+
 // Add records that attribute key differs.
 func (d *Diff) Add(key string, expected, observed any) {
 	if d.Expected == nil {

@@ -180,7 +180,7 @@ func (m *Machine) CreateBootJob(j BootJob) error {
 // DeleteBootJob deletes a job if it exists.
 func (m *Machine) DeleteBootJob(j BootJob) error {
 	for _, name := range j.Paths() {
-		if err := m.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := UnlessMissing(m.Remove(name)); err != nil {
 			return err
 		}
 	}

@@ -577,3 +577,12 @@ func (m *Machine) Remove(name string) error {
 		return unix.Fsync(dir.fd)
 	})
 }
+
+// UnlessMissing returns err, or nil if err only says that a file does not exist.
+func UnlessMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+
+	return err
+}

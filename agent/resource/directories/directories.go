@@ -157,11 +157,10 @@ func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resou
 	}
 
 	// The attribute "present" differs only if the directory has to be created or removed.
-	_, create := diff.Expected["present"]
 	switch {
 	case absent:
 		err = c.remove(id)
-	case create:
+	case diff.Has("present"):
 		err = c.create(id, declared)
 	default:
 		err = declared.Set(c.sys, id, info)
@@ -184,14 +183,11 @@ func (c *Type) create(id string, declared posix.Declared) error {
 
 func (c *Type) remove(id string) error {
 	err := c.sys.Remove(id)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil
-	case isNotEmpty(err):
+	if isNotEmpty(err) {
 		return errors.New("it is not empty; remove what is in it first")
 	}
 
-	return err
+	return sys.UnlessMissing(err)
 }
 
 // Watch uses inotify on the parent directories.

@@ -334,11 +334,7 @@ func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resou
 // before anything is written.
 func (c *Type) change(ctx context.Context, id string, w wanted, d resource.Diff, info sys.Info) error {
 	if w.absent {
-		if err := c.sys.Remove(id); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-
-		return nil
+		return sys.UnlessMissing(c.sys.Remove(id))
 	}
 
 	if err := c.loadContent(&w); err != nil {
@@ -346,9 +342,9 @@ func (c *Type) change(ctx context.Context, id string, w wanted, d resource.Diff,
 	}
 
 	// compare reports a missing file under "present", and a link in its place under "type".
-	_, isMissing := d.Expected["present"]
-	_, isLink := d.Expected["type"]
-	_, contentDiffers := d.Expected["content"]
+	isMissing := d.Has("present")
+	isLink := d.Has("type")
+	contentDiffers := d.Has("content")
 	if isLink && w.content == nil {
 		return errors.New("a link is in its place and no content is declared; declare the content or remove the link")
 	}

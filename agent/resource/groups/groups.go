@@ -249,7 +249,7 @@ func command(id string, w Want, d resource.Diff) (argv []string, err error) {
 	busyBox, err := accounts.OnlyBusyBox()
 
 	// "present" differs if the group has to be created or deleted. Deletion is handled first.
-	_, create := d.Expected["present"]
+	create := d.Has("present")
 	switch {
 	case err != nil:
 		return nil, err

@@ -9,7 +9,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"slices"
 	"strings"
@@ -211,13 +210,7 @@ func (c *Type) change(ctx context.Context, id string, r request) error {
 // readable is the mode of the managers' files, which every user may read.
 var readable = sys.Attr{Perm: 0o644, UID: -1, GID: -1}
 
-func removeFile(s System, name string) error {
-	if err := s.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-
-	return nil
-}
+func removeFile(s System, name string) error { return sys.UnlessMissing(s.Remove(name)) }
 
 // Watch uses inotify on the files of the repositories.
 func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {

@@ -20,7 +20,7 @@ func readProc(pid int, name string) (string, error) {
 		return "", nil
 	}
 
-	return string(data), unlessMissing(err)
+	return string(data), sys.UnlessMissing(err)
 }
 
 // visitProcesses calls visit with a file of each process.

@@ -3,7 +3,6 @@ package services
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -120,15 +119,7 @@ func (c *Type) choose() (resource.Provider, error) {
 
 func exists(s System, name string) (bool, error) {
 	_, err := s.Lstat(name)
-	return err == nil, unlessMissing(err)
-}
-
-func unlessMissing(err error) error {
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-
-	return err
+	return err == nil, sys.UnlessMissing(err)
 }
 
 // maxScript is how many bytes of an init script or another file are read.
@@ -138,7 +129,7 @@ const maxScript = 256 << 10
 func readFile(s System, name string) (text string, info fs.FileInfo, err error) {
 	f, _, err := s.OpenContent(name)
 	if err != nil {
-		return "", nil, unlessMissing(err)
+		return "", nil, sys.UnlessMissing(err)
 	}
 
 	defer f.Close()

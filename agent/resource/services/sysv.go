@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/muster-hq/muster/agent/sys"
 )
 
 // sysV has the runlevels of System V.
@@ -39,7 +41,7 @@ func (v sysV) enabled(s script) (bool, error) {
 	starts := func(link string) bool { return len(link) > 3 && link[0] == 'S' && link[3:] == s.name }
 	for _, dir := range dirs {
 		links, err := v.sys.ReadDir(dir + "/.") // it may be a link
-		if unlessMissing(err) != nil || slices.ContainsFunc(links, starts) {
+		if sys.UnlessMissing(err) != nil || slices.ContainsFunc(links, starts) {
 			return err == nil, err
 		}
 	}

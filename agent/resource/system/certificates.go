@@ -112,7 +112,7 @@ func (s *trustStore) trusts(certificate []byte) (bool, error) {
 		}
 	}
 
-	return false, ignoreMissing(err)
+	return false, sys.UnlessMissing(err)
 }
 
 type certificates struct{ machine }
@@ -206,7 +206,7 @@ func (k certificates) rebuildBundle(ctx context.Context, store *trustStore, id, 
 
 	after, err := os.Stat(store.bundle)
 	if err != nil || before == nil || !os.SameFile(before, after) || !before.ModTime().Equal(after.ModTime()) {
-		return ignoreMissing(err)
+		return sys.UnlessMissing(err)
 	}
 
 	// Debian's tool keeps the old bundle if the new one would be empty.
@@ -244,7 +244,7 @@ func hasDebianAuthorities(local string) bool {
 		return err
 	})
 
-	return found || ignoreMissing(err) != nil
+	return found || sys.UnlessMissing(err) != nil
 }
 
 func (s *trustStore) lacksLink(id string) (bool, error) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
@@ -32,7 +33,7 @@ func cronDaemons() []string {
 func detectCron() (resource.Provider, error) {
 	for _, daemon := range cronDaemons() {
 		switch real, err := filepath.EvalSymlinks(daemon); {
-		case ignoreMissing(err) != nil:
+		case sys.UnlessMissing(err) != nil:
 			return resource.Provider{Reason: err.Error()}, err
 		case path.Base(real) == busybox:
 			return resource.Provider{Name: busybox, Reason: daemon + " is a link to " + real}, nil

@@ -41,7 +41,7 @@ func findOverrides(id string) (names []string, err error) {
 	managedSetting := regexp.MustCompile(`(?m)^\s*(OnCalendar|On\w+Sec|Persistent|Unit|User|ExecStart)\s*=`)
 	for _, dir := range dropInDirs(id) {
 		files, err := os.ReadDir(dir)
-		if ignoreMissing(err) != nil {
+		if sys.UnlessMissing(err) != nil {
 			return nil, err
 		}
 
@@ -52,7 +52,7 @@ func findOverrides(id string) (names []string, err error) {
 			}
 
 			text, err := os.ReadFile(dir + f.Name())
-			if ignoreMissing(err) != nil {
+			if sys.UnlessMissing(err) != nil {
 				return nil, err
 			}
 
@@ -85,7 +85,7 @@ func moveAside(name string) error {
 	for n := 1; ; n++ {
 		numbered := fmt.Sprint(name, ".", n)
 		if _, err := os.Lstat(numbered); errors.Is(err, fs.ErrNotExist) {
-			return ignoreMissing(os.Rename(name, numbered))
+			return sys.UnlessMissing(os.Rename(name, numbered))
 		} else if err != nil {
 			return err
 		}
@@ -161,7 +161,7 @@ func findDisabled(names []string) (disabled []string, err error) {
 			}
 		}
 
-		if ignoreMissing(err) != nil {
+		if sys.UnlessMissing(err) != nil {
 			return nil, err
 		}
 	}

@@ -97,7 +97,7 @@ func contents(names ...string) func(*testing.T) string {
 	return func(t *testing.T) (all string) {
 		for _, name := range names {
 			data, err := os.ReadFile(name)
-			if ignoreMissing(err) != nil {
+			if sys.UnlessMissing(err) != nil {
 				t.Fatal(err)
 			}
 

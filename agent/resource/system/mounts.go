@@ -288,7 +288,7 @@ func (k mounts) activate(ctx context.Context, a *resourcetype.Mount) error {
 func (k mounts) mountElsewhere(ctx context.Context, a resourcetype.Mount, use func(point string) error) (err error) {
 	point := "/run/muster-mount-" + fileName(a.Path)
 	defer func() {
-		cleanupErr := errors.Join(k.unmount(ctx, point), ignoreMissing(k.Machine.Remove(point)))
+		cleanupErr := errors.Join(k.unmount(ctx, point), sys.UnlessMissing(k.Machine.Remove(point)))
 		err = cmp.Or(err, cleanupErr)
 	}()
 
@@ -317,7 +317,7 @@ func (k mounts) checkPath(name string) error {
 		if errors.Is(err, syscall.EINVAL) {
 			return nil
 		} else if err != nil {
-			return ignoreMissing(err)
+			return sys.UnlessMissing(err)
 		}
 
 		name = target

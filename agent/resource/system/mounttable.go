@@ -149,7 +149,7 @@ func resolve(name string) (string, error) {
 	}
 
 	real, err := filepath.EvalSymlinks(name)
-	return cmp.Or(real, name), ignoreMissing(err)
+	return cmp.Or(real, name), sys.UnlessMissing(err)
 }
 
 // mountedAt returns the uppermost mount on a path, or nil. It does not touch a mounted file system, whose server may be
@@ -175,7 +175,7 @@ func mountedAt(point string) (*liveMount, error) {
 
 	image, err := os.ReadFile("/sys/block/" + path.Base(top.Device) + "/loop/backing_file")
 	top.image = strings.TrimSuffix(string(image), "\n")
-	return top, ignoreMissing(err)
+	return top, sys.UnlessMissing(err)
 }
 
 // awaitsAccess reports whether the automounter serves a path.
@@ -195,7 +195,7 @@ func stableDeviceName(device string) (string, error) {
 		}
 	}
 
-	return device, ignoreMissing(err)
+	return device, sys.UnlessMissing(err)
 }
 
 // findMount returns the topmost mount at point in table, which is the content of /proc/self/mountinfo, or nil. It
@@ -261,7 +261,7 @@ func (k mounts) sameDevice(ctx context.Context, a *resourcetype.Mount, live *liv
 	case a.HasOption("bind"):
 		source, sourceErr := os.Stat(device)
 		target, err := os.Stat(a.Path)
-		return sourceErr == nil && err == nil && os.SameFile(source, target), cmp.Or(ignoreMissing(sourceErr), err)
+		return sourceErr == nil && err == nil && os.SameFile(source, target), cmp.Or(sys.UnlessMissing(sourceErr), err)
 	case a.FSType == live.FSType && hasNoSource(a.FSType):
 		return true, nil
 	case slices.Contains([]string{"UUID", "LABEL", "PARTUUID", "PARTLABEL"}, tag):

@@ -87,7 +87,7 @@ func (k sudoers) verifyTogether(ctx context.Context, name, candidate string) err
 	}
 
 	names, err := k.Machine.ReadDir(sudoersDir)
-	if ignoreMissing(err) != nil {
+	if sys.UnlessMissing(err) != nil {
 		return err
 	}
 
@@ -99,7 +99,7 @@ func (k sudoers) verifyTogether(ctx context.Context, name, candidate string) err
 		if other != name {
 			file = path.Join(sudoersDir, other)
 			info, err := os.Stat(file)
-			if ignoreMissing(err) != nil {
+			if sys.UnlessMissing(err) != nil {
 				return err
 			}
 

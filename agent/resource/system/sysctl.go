@@ -77,7 +77,7 @@ func (k sysctl) Current(_ context.Context, id string) (string, error) {
 		return "", nil
 	}
 
-	return string(value), ignoreMissing(err)
+	return string(value), sys.UnlessMissing(err)
 }
 
 func (k sysctl) Revert(ctx context.Context, id, state string, restoreFiles func() error) error {
@@ -105,7 +105,7 @@ func (k sysctl) Read(ctx context.Context, id string) (resource.State, error) {
 
 	state := resource.State{"present": len(lines) > 0}
 	if info, err := os.Stat(sysctlPath(id)); err != nil || info.Mode()&0o004 == 0 { // what only root may read can be a key
-		return state, ignoreMissing(err)
+		return state, sys.UnlessMissing(err)
 	}
 
 	value, err := k.Current(ctx, id)
@@ -118,7 +118,7 @@ func (k sysctl) Read(ctx context.Context, id string) (resource.State, error) {
 func (k sysctl) Plan(ctx context.Context, id string, a *resourcetype.Sysctl) (resource.Diff, func() error, error) {
 	if a.Optional && a.Ensure != resource.Absent {
 		if _, err := os.Lstat(sysctlPath(id)); err != nil {
-			return resource.Diff{}, func() error { return nil }, ignoreMissing(err)
+			return resource.Diff{}, func() error { return nil }, sys.UnlessMissing(err)
 		}
 	}
 

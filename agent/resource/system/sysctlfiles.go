@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
@@ -33,7 +34,7 @@ func listOtherSysctlFiles(after string) (names []string, err error) {
 	// Go from the lowest precedence to the highest, so that a file replaces the ones that it hides.
 	for _, dir := range slices.Backward(sysctlDirs()) {
 		files, err := os.ReadDir(dir)
-		if ignoreMissing(err) != nil {
+		if sys.UnlessMissing(err) != nil {
 			return nil, err
 		}
 
@@ -100,7 +101,7 @@ func visitAssignments(after string, visit func(file, key, value string)) error {
 
 	for _, name := range names {
 		text, err := os.ReadFile(name)
-		if ignoreMissing(err) != nil {
+		if sys.UnlessMissing(err) != nil {
 			return err
 		}
 

@@ -7,7 +7,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"strings"
 
@@ -126,15 +125,7 @@ func (m machine) reloadSystemd(ctx context.Context) error {
 
 func exists(name string) (bool, error) {
 	_, err := os.Stat(name)
-	return err == nil, ignoreMissing(err)
-}
-
-func ignoreMissing(err error) error {
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-
-	return err
+	return err == nil, sys.UnlessMissing(err)
 }
 
 // fileName returns a name that sudo, cron and systemd accept. One that had to be changed gets a digest, which keeps it

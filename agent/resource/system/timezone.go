@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
@@ -88,7 +89,7 @@ func readZone(zone string) (rules []byte, names []string, err error) {
 	}
 
 	if !bytes.HasPrefix(rules, []byte("TZif")) {
-		return nil, []string{zone}, ignoreMissing(err)
+		return nil, []string{zone}, sys.UnlessMissing(err)
 	}
 
 	resolved, err := resolve(zoneDir + zone)

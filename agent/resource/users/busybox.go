@@ -167,16 +167,11 @@ func (b busyBox) setGroups(ctx context.Context, id string, groups []string) erro
 // modify changes the groups of an account. Any other difference is an error, because BusyBox has
 // no usermod.
 func (b busyBox) modify(ctx context.Context, id string, p plan, _ sys.User, d resource.Diff) error {
-	differs := func(key string) bool {
-		_, ok := d.Expected[key]
-		return ok
-	}
-
-	if slices.ContainsFunc([]string{"uid", "group", "dir", "shell", "gecos"}, differs) {
+	if slices.ContainsFunc([]string{"uid", "group", "dir", "shell", "gecos"}, d.Has) {
 		return accounts.NeedsShadow("change the uid, primary group, home, shell or fullName of an existing user")
 	}
 
-	if !differs("groups") {
+	if !d.Has("groups") {
 		return nil
 	}
 

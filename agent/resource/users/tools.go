@@ -107,13 +107,8 @@ func (p plan) common() []string {
 // modify changes the attributes that differ according to d, with one call of usermod. If the home changes and the agent
 // manages it, the directory is moved or created too.
 func (c shadow) modify(ctx context.Context, id string, p plan, old sys.User, d resource.Diff) error {
-	differs := func(key string) bool {
-		_, ok := d.Expected[key]
-		return ok
-	}
-
 	// usermod leaves the user an administrator of the groups that it removes.
-	if differs("groups") {
+	if d.Has("groups") {
 		isUnwanted := func(group, user string) bool { return user == id && !slices.Contains(p.groups, group) }
 		if err := accounts.RevokeAdministrators(ctx, c.sys, c.sys, isUnwanted); err != nil {
 			return err
@@ -128,17 +123,17 @@ func (c shadow) modify(ctx context.Context, id string, p plan, old sys.User, d r
 		{"shell", "--shell", p.Shell},
 		{"gecos", "--comment", p.FullName},
 	} {
-		if differs(a.key) {
+		if d.Has(a.key) {
 			argv = append(argv, a.flag, a.value)
 		}
 	}
 
-	if differs("uid") {
+	if d.Has("uid") {
 		argv = append(argv, "--uid", strconv.Itoa(*p.UID))
 	}
 
 	// "dir" is the Diff's name for the home. changeHome runs usermod itself.
-	if differs("dir") && p.managesHome() {
+	if d.Has("dir") && p.managesHome() {
 		return c.changeHome(ctx, id, p.Home, old, argv)
 	}
 

@@ -442,7 +442,7 @@ func (c *Type) checkNotInherited(id string, uid int, home string) error {
 
 // modify changes the attributes in d, except for the ones in /etc/shadow.
 func (c *Type) modify(ctx context.Context, t tools, p plan, old sys.User, d resource.Diff) error {
-	if _, renumbers := d.Expected["uid"]; renumbers {
+	if d.Has("uid") {
 		if err := c.checkNotInherited(old.Name, *p.UID, cmp.Or(p.Home, old.Home)); err != nil {
 			return err
 		}
