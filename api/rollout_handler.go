@@ -200,13 +200,7 @@ func checkMayCheckRollout(c *call, tx *state.Tx, at scope, waves model.Waves) er
 		return err
 	}
 
-	var hosts []*model.HostRow
-	for _, id := range ids {
-		if h, ok := state.Get[model.HostRow](tx.Untracked(), id); ok {
-			hosts = append(hosts, h)
-		}
-	}
-
+	hosts := state.GetAll[model.HostRow](tx.Untracked(), ids)
 	return checkMayRunHealthCheck(c, tx.Untracked(), at, waves, hosts)
 }
 

@@ -17,13 +17,7 @@ func Membership(r state.Reader, hostID string) model.MembershipRow {
 
 // Roles returns the roles with the given IDs, sorted by name. It includes those that are being deleted.
 func Roles(r state.Reader, ids []string) []*model.RoleRow {
-	var roles []*model.RoleRow
-	for _, id := range ids {
-		if role, ok := state.Get[model.RoleRow](r, id); ok {
-			roles = append(roles, role)
-		}
-	}
-
+	roles := state.GetAll[model.RoleRow](r, ids)
 	return SortedByName(roles, func(role *model.RoleRow) string { return role.Name })
 }
 

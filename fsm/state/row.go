@@ -80,6 +80,17 @@ func Get[T any, P rowPtr[T]](r Reader, key string) (*T, bool) {
 	return shared[T](r, rec), true
 }
 
+// GetAll returns the rows with the given keys, in that order. It skips keys that have no row.
+func GetAll[T any, P rowPtr[T]](r Reader, keys []string) (rows []*T) {
+	for _, key := range keys {
+		if row, ok := Get[T, P](r, key); ok {
+			rows = append(rows, row)
+		}
+	}
+
+	return rows
+}
+
 // GetRow is like Get, for a table that is known only by name.
 func GetRow(r Reader, table, key string) (Row, bool) {
 	if s := r.static(); s != nil {

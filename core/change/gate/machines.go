@@ -68,14 +68,7 @@ func HostsWithNewMachines(tx *state.Tx) []*model.HostRow {
 		}
 	}
 
-	var hosts []*model.HostRow
-	for _, id := range model.Union(ids) {
-		if host, ok := state.Get[model.HostRow](tx.Untracked(), id); ok {
-			hosts = append(hosts, host)
-		}
-	}
-
-	return hosts
+	return state.GetAll[model.HostRow](tx.Untracked(), model.Union(ids))
 }
 
 // handedOverHosts returns the IDs of the hosts that a transaction lets someone replace with a machine of their choice.

@@ -26,12 +26,7 @@ func errInUse(r state.Reader, hostIDs []string, format string, args ...any) erro
 	}
 
 	e := &InUseError{Refused: model.Errorf(model.Conflict, format, args...)}
-	for _, id := range hostIDs {
-		if h, ok := state.Get[model.HostRow](r, id); ok {
-			e.Hosts = append(e.Hosts, h)
-		}
-	}
-
+	e.Hosts = state.GetAll[model.HostRow](r, hostIDs)
 	e.Hosts = lookup.SortedByName(e.Hosts, func(h *model.HostRow) string { return lookup.HostPath(r, h) })
 	return e
 }

@@ -156,13 +156,7 @@ func mayBeOpen(r state.Reader, orgID string) (rollouts []*model.RolloutRow) {
 		keys = append(keys, p.Rollout)
 	}
 
-	slices.Sort(keys)
-	for _, key := range slices.Compact(keys) {
-		if ro, ok := state.Get[model.RolloutRow](r, key); ok {
-			rollouts = append(rollouts, ro)
-		}
-	}
-
+	rollouts = state.GetAll[model.RolloutRow](r, model.Union(keys))
 	slices.SortFunc(rollouts, func(a, b *model.RolloutRow) int { return strings.Compare(a.Position(), b.Position()) })
 	return rollouts
 }

@@ -134,14 +134,8 @@ func autoRetry(tx *state.Tx, old *model.Change) error {
 }
 
 // rolloutsOf returns the rollouts of a change that still exist.
-func rolloutsOf(r state.Reader, change *model.Change) (rollouts []*model.RolloutRow) {
-	for _, key := range change.Rollouts() {
-		if ro, ok := state.Get[model.RolloutRow](r, key); ok {
-			rollouts = append(rollouts, ro)
-		}
-	}
-
-	return rollouts
+func rolloutsOf(r state.Reader, change *model.Change) []*model.RolloutRow {
+	return state.GetAll[model.RolloutRow](r, change.Rollouts())
 }
 
 // canStartRetry reports whether a host could start a change immediately, and the gates of its environment allow that.
