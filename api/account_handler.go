@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/muster-hq/muster/api/auth"
@@ -259,11 +260,7 @@ func createSession(c *call, view *state.View, _ scope, doc spec.SessionRequest) 
 		kind = model.SessionBrowser
 	}
 
-	if doc.Description == "" {
-		doc.Description = c.req.UserAgent()
-	}
-
-	row, token, err := openSession(c, kind, doc.Description, life)
+	row, token, err := openSession(c, kind, cmp.Or(doc.Description, c.req.UserAgent()), life)
 	if err != nil {
 		return nil, err
 	}

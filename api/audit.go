@@ -122,13 +122,7 @@ func documentName(doc []byte) string {
 		return ""
 	}
 
-	for _, name := range []string{h.Key, h.Name, h.Application, h.Username, h.ID, h.UUID} {
-		if name != "" {
-			return name
-		}
-	}
-
-	return ""
+	return cmp.Or(h.Key, h.Name, h.Application, h.Username, h.ID, h.UUID)
 }
 
 // audit writes the request's audit record in its transaction: to the organization's log if the path has one, and

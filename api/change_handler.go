@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"strconv"
 
 	"github.com/muster-hq/muster/api/spec"
@@ -143,10 +144,7 @@ func complianceEndpoints() map[string]endpoint {
 	// path also has the resource's type.
 	show := func(typ, param string) endpoint {
 		return reading(model.PermView, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			resourceType := typ
-			if resourceType == "" {
-				resourceType = c.params["type"]
-			}
+			resourceType := cmp.Or(typ, c.params["type"])
 
 			return agents.GetDrift(r, at.org.ID, at.host.ID, c.params["app"],
 				resourceType, c.params[param], c.sees(r, at))

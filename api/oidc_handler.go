@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/subtle"
@@ -113,9 +114,7 @@ func beginFlow(c *call, back, link string) (string, error) {
 		return "", err
 	}
 
-	if back == "" {
-		back = "/"
-	}
+	back = cmp.Or(back, "/")
 
 	// Browsers take "//host" and "/\host" for other sites.
 	if len(back) > 500 || back[0] != '/' || strings.HasPrefix(back, "//") || strings.ContainsAny(back, "\\\r\n\t\x00") {

@@ -210,8 +210,7 @@ func visibleKeys(r state.Reader, at scope) []string {
 		}
 	}
 
-	slices.Sort(keys)
-	return slices.Compact(keys)
+	return model.Union(keys)
 }
 
 // showOptions returns the options for showing settings: those that the query asks for, without secret settings unless

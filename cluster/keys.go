@@ -348,8 +348,7 @@ func SnapshotKeys(all []*state.DataKeys) []string {
 		})
 	}
 
-	slices.Sort(ids)
-	return slices.Compact(ids)
+	return model.Union(ids)
 }
 
 // TryKeys checks that keys can unwrap every data key in all. It skips the cluster's own domain, which a restore doesn't

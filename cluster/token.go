@@ -113,11 +113,7 @@ func (n *Node) JoinTokens(ctx context.Context) ([]JoinToken, error) {
 	}
 
 	slices.SortFunc(out, func(a, b JoinToken) int {
-		if c := b.Created.Compare(a.Created); c != 0 {
-			return c
-		}
-
-		return strings.Compare(a.ID, b.ID)
+		return cmp.Or(b.Created.Compare(a.Created), strings.Compare(a.ID, b.ID))
 	})
 
 	return out, nil

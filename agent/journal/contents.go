@@ -344,11 +344,9 @@ func (c *contents) replaceAlerts(key string) {
 }
 
 func (c *contents) dropAlerts(key string) {
-	for s, m := range c.outstanding {
-		if m.Alert != nil && Key(m.Alert.Type, m.Alert.Resource) == key {
-			delete(c.outstanding, s)
-		}
-	}
+	maps.DeleteFunc(c.outstanding, func(_ uint64, m Message) bool {
+		return m.Alert != nil && Key(m.Alert.Type, m.Alert.Resource) == key
+	})
 }
 
 func (c *contents) hasAlert(key string) bool {

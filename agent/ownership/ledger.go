@@ -14,6 +14,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -295,10 +296,7 @@ func flush(name string, sync func(fd int) error) error {
 func (l *Ledger) writeRecords() error {
 	keys := l.pending
 	if l.rewrite {
-		keys = nil
-		for k := range l.records {
-			keys = append(keys, k)
-		}
+		keys = slices.Collect(maps.Keys(l.records))
 	}
 
 	var data []byte

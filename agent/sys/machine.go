@@ -7,6 +7,7 @@
 package sys
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -126,11 +127,7 @@ func (m *Machine) checkHook(op Op, name string) error {
 }
 
 func relative(name string) string {
-	if rel := strings.TrimPrefix(name, "/"); rel != "" {
-		return rel
-	}
-
-	return "."
+	return cmp.Or(strings.TrimPrefix(name, "/"), ".")
 }
 
 // ErrNotAbsolute is returned by CheckPath for a path that does not begin with "/".

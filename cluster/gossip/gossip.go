@@ -6,6 +6,7 @@ package gossip
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -138,11 +139,7 @@ func split(addr string) (string, int, error) {
 		return "", 0, fmt.Errorf("port %q is not a number below 65536", port)
 	}
 
-	if host == "" {
-		host = "0.0.0.0"
-	}
-
-	return host, int(n), nil
+	return cmp.Or(host, "0.0.0.0"), int(n), nil
 }
 
 // Addr returns the host:port that others use.

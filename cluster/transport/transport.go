@@ -5,6 +5,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -72,13 +73,8 @@ func peerOf(c *tls.Conn) Peer {
 }
 
 func (o Options) withDefaults() Options {
-	if o.HandshakeTimeout == 0 {
-		o.HandshakeTimeout = 5 * time.Second
-	}
-
-	if o.MaxPending == 0 {
-		o.MaxPending = 128
-	}
+	o.HandshakeTimeout = cmp.Or(o.HandshakeTimeout, 5*time.Second)
+	o.MaxPending = cmp.Or(o.MaxPending, 128)
 
 	if o.Dial == nil {
 		o.Dial = func(ctx context.Context, addr string) (net.Conn, error) {

@@ -5,6 +5,7 @@
 package schedule
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -40,9 +41,7 @@ func Run(ctx context.Context, cfg Config) error {
 		cfg.Now = time.Now
 	}
 
-	if cfg.Retry == 0 {
-		cfg.Retry = time.Second
-	}
+	cfg.Retry = cmp.Or(cfg.Retry, time.Second)
 
 	// If the cluster's time was set back, the stored next run of a workflow can be later than its schedule says.
 	for _, id := range workflow.Postponed(cfg.Store.Local(), cfg.Now()) {

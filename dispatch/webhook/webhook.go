@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -167,11 +168,7 @@ func (d *Duty) sendDue(ctx context.Context) (pause time.Duration, ws *state.Watc
 		}
 	}
 
-	if next == 0 {
-		next = maxPause
-	}
-
-	return min(next, maxPause), ws, nil
+	return min(cmp.Or(next, maxPause), maxPause), ws, nil
 }
 
 // enqueueEvents stores deliveries for the events in view that have not been read yet, using as many commits as

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -204,13 +205,8 @@ func (f *File) Marks() (start, end string) {
 	}
 
 	if d != nil {
-		if d.Start != "" {
-			start = d.Start
-		}
-
-		if d.End != "" {
-			end = d.End
-		}
+		start = cmp.Or(d.Start, start)
+		end = cmp.Or(d.End, end)
 	}
 
 	return start, end

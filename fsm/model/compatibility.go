@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -47,10 +48,7 @@ func (c Compatibility) Matches(s systems.System) bool {
 
 // String describes the entry in words, such as "debian 12 or later".
 func (c Compatibility) String() string {
-	name := c.Type
-	if name == "" {
-		name = "the family " + c.Family
-	}
+	name := cmp.Or(c.Type, "the family "+c.Family)
 
 	if c.Version == "" && c.MinVersion != "" {
 		return name + " " + c.MinVersion + " or later"

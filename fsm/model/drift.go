@@ -65,10 +65,7 @@ func (*DriftRow) Table() string { return "drift" }
 // Key is made of the host's id and a digest of the application's id or name, the resource type and the resource's name.
 // It is short whatever the name is, since one commit has to delete all drift of a host.
 func (d *DriftRow) Key() string {
-	app := d.AppID
-	if app == "" {
-		app = "=" + d.Application
-	}
+	app := cmp.Or(d.AppID, "="+d.Application)
 
 	sum := sha256.Sum256([]byte(app + "/" + d.Type + "/" + d.Name))
 	return d.HostID + "/" + hex.EncodeToString(sum[:8])

@@ -92,9 +92,7 @@ func NewStore(o Options) (*Store, error) {
 		o.EventBytes = DefaultEventBytes
 	}
 
-	if o.MaxSchema == 0 {
-		o.MaxSchema = Schema
-	}
+	o.MaxSchema = cmp.Or(o.MaxSchema, Schema)
 
 	// The encoder keeps twice its window in memory, and the default window is 8 MiB.
 	enc, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<20))

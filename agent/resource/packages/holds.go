@@ -1,6 +1,7 @@
 package packages
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -143,9 +144,7 @@ func (l holdList) set(s System, name string, on bool) error {
 // dnf ignores earlier ones, and removes it from every line. A line that becomes empty is deleted.
 func (l holdList) edit(text, name string, on bool) string {
 	before, section, after := pkgmgr.CutSection(text, l.section)
-	if section == "" {
-		section = "[" + l.section + "]\n"
-	}
+	section = cmp.Or(section, "["+l.section+"]\n")
 
 	lines := l.lines(section)
 	mustAdd := on

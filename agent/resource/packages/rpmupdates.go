@@ -2,6 +2,7 @@ package packages
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
@@ -204,9 +205,7 @@ func (p zypper) securityFixes(ctx context.Context, installed map[string]status) 
 	}
 
 	argv := []string{"zypper", "--non-interactive", "--no-refresh", "info", "--type=patch", "--conflicts", "--"}
-	for name := range patches {
-		argv = append(argv, name)
-	}
+	argv = slices.AppendSeq(argv, maps.Keys(patches))
 
 	r, err := pkgmgr.Query(ctx, p.sys, argv...)
 	for _, fix := range zypperFix().FindAllStringSubmatch(r.Stdout, -1) {

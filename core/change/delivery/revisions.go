@@ -378,9 +378,7 @@ func replaceRollout(tx *state.Tx, ro *model.RolloutRow, other *model.UnreleasedR
 		ro.Reason = ""
 	}
 
-	if ro.Replaces == "" {
-		ro.Replaces = old.ID
-	}
+	ro.Replaces = cmp.Or(ro.Replaces, old.ID)
 
 	old.Unreleased = false
 	old.Windows = nil

@@ -1,6 +1,7 @@
 package machines
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -233,9 +234,7 @@ func CreateImage(
 		return model.Errorf(model.Conflict, "platform %q (%s) makes no images", platform.Name, info.Name)
 	}
 
-	if image.Name == "" {
-		image.Name = host.Name
-	}
+	image.Name = cmp.Or(image.Name, host.Name)
 
 	if err := model.CheckName("image", image.Name); err != nil {
 		return err

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -195,9 +196,7 @@ func (s *session) usesLogin() bool { return !s.hasAPIKey() && s.connectionValue(
 
 func (s *session) newClient(cfg client.Config) (*client.Client, error) {
 	cfg.HTTP = s.http
-	if cfg.URL == "" {
-		cfg.URL = defaultAPI
-	}
+	cfg.URL = cmp.Or(cfg.URL, defaultAPI)
 
 	cl, err := client.New(cfg)
 	if err != nil {

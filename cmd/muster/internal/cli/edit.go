@@ -141,14 +141,7 @@ func (n noun) editor(s *session, path string, text []byte, lastErr error) ([]byt
 		return nil, fmt.Errorf("write the text: %w", err)
 	}
 
-	editor := "vi"
-
-	// VISUAL comes last, so that it takes precedence.
-	for _, name := range []string{"EDITOR", "VISUAL"} {
-		if value := s.env(name); value != "" {
-			editor = value
-		}
-	}
+	editor := cmp.Or(s.env("VISUAL"), s.env("EDITOR"), "vi")
 
 	cmd := exec.CommandContext(s.ctx, "sh", "-c", editor+` "$1"`, "sh", path) // it may have arguments, as with git
 	if runtime.GOOS == "windows" {

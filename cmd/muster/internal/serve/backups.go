@@ -72,9 +72,7 @@ func newBackups(cfg config, n *cluster.Node, log *slog.Logger) *backups {
 
 	// canLink tries to hard-link this file, to find out whether the backups share a file system with the state.
 	b.probe = filepath.Join(cfg.clusterDir(), "lock")
-	if b.dir == "" {
-		b.dir = filepath.Join(cfg.Data, "backups")
-	}
+	b.dir = cmp.Or(b.dir, filepath.Join(cfg.Data, "backups"))
 
 	if old := b.list(); len(old) > 0 {
 		newest := old[len(old)-1]

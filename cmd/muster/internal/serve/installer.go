@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/deploy"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 const (
@@ -191,8 +192,7 @@ func (in installs) hubs(ownHost string) []string {
 		}
 	}
 
-	slices.Sort(urls)
-	return slices.Compact(urls)
+	return model.Union(urls)
 }
 
 // ownHost returns the name or address at which others reach a listener of this node.

@@ -6,6 +6,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,9 +66,7 @@ precedence over the environment, and the environment over the file.
 SIGHUP reloads the log level from that file, and reloads the password and certificate files. SIGUSR1
 writes a debug bundle to DATA/bundle.tar.gz.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if configFile == "" {
-				configFile = os.Getenv("MUSTER_CONFIG")
-			}
+			configFile = cmp.Or(configFile, os.Getenv("MUSTER_CONFIG"))
 
 			if err := options.load(configFile); err != nil {
 				return &usageError{err}
