@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Limits of a password, in characters and in bytes.
@@ -205,12 +206,7 @@ func userEndpoints() map[string]endpoint {
 			clusterAdmin: true,
 			secrets:      noSecrets,
 			read: func(_ *call, r state.Reader, _ scope) (any, error) {
-				docs := []model.User{}
-				for _, row := range account.Users(r) {
-					docs = append(docs, account.UserDoc(row))
-				}
-
-				return list(docs), nil
+				return list(slicesx.Map(account.Users(r), account.UserDoc)), nil
 			},
 		},
 		"users.create": {

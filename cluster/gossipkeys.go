@@ -9,8 +9,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/cluster/gossip"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // gossipRing is the row that holds the gossip keys. A rotation has three steps: add the next key on every node, encrypt
@@ -195,10 +197,5 @@ func (n *Node) AliveNodes() []string {
 		return nil
 	}
 
-	var names []string
-	for _, m := range n.gossip.Members() {
-		names = append(names, m.Name)
-	}
-
-	return names
+	return slicesx.Map(n.gossip.Members(), func(m gossip.Member) string { return m.Name })
 }

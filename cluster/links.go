@@ -8,7 +8,10 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/muster-hq/muster/internal/sleep"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // unreachableVoters handles opLinks. It tests the named voters, and returns the sorted names of any that don't respond.
@@ -128,10 +131,7 @@ const unreachableChecks = 3
 func (n *Node) watchOwnLinks(ctx context.Context, _ *Lead) error {
 	failures := 0
 	for sleep.For(ctx, healthInterval) {
-		var others []string
-		for _, s := range n.otherVoters() {
-			others = append(others, nameOf(s.ID))
-		}
+		others := slicesx.Map(n.otherVoters(), func(s raft.Server) string { return nameOf(s.ID) })
 
 		cutOff := 0
 		for _, unreachable := range n.testLinks(ctx, others, []string{n.cfg.Name}) {

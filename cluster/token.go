@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // TokenOptions limit the use of a join token.
@@ -107,11 +108,7 @@ func (n *Node) JoinTokens(ctx context.Context) ([]JoinToken, error) {
 		return nil, err
 	}
 
-	var out []JoinToken
-	for _, t := range state.List[joinToken](v, allTokens) {
-		out = append(out, t.JoinToken)
-	}
-
+	out := slicesx.Map(state.List[joinToken](v, allTokens), func(t *joinToken) JoinToken { return t.JoinToken })
 	slices.SortFunc(out, func(a, b JoinToken) int {
 		return cmp.Or(b.Created.Compare(a.Created), strings.Compare(a.ID, b.ID))
 	})

@@ -22,6 +22,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/jsonschema"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Setting is a value for a parameter or another variable of the templates.
@@ -78,11 +79,7 @@ func (d *description) addSettings(settings []Setting, stdin io.Reader) error {
 // mentions is an error, because it is probably misspelled.
 func (d *description) settingRow(s Setting, stdin io.Reader) (*model.SettingRow, error) {
 	if !d.mentions(s.Key) {
-		var keys []string
-		for _, p := range d.app.Document.Parameters {
-			keys = append(keys, p.Key)
-		}
-
+		keys := slicesx.Map(d.app.Document.Parameters, func(p model.Parameter) string { return p.Key })
 		return nil, fmt.Errorf("the application does not use it; its parameters are: %s",
 			cmp.Or(strings.Join(keys, ", "), "none"))
 	}

@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Authorities is a list of certificate authorities with their private keys. A node has two during a rotation, and
@@ -39,12 +41,8 @@ func (all Authorities) With(more ...*Authority) Authorities {
 }
 
 // Fingerprints returns the fingerprint of each authority.
-func (all Authorities) Fingerprints() (out []string) {
-	for _, a := range all {
-		out = append(out, a.Fingerprint())
-	}
-
-	return out
+func (all Authorities) Fingerprints() []string {
+	return slicesx.Map(all, (*Authority).Fingerprint)
 }
 
 // PEM returns the key and the certificate of each authority.

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 var (
@@ -180,17 +182,13 @@ func (h *Holder) Trusts(cs tls.ConnectionState) bool {
 	})
 }
 
-func (h *Holder) roots() (roots []*x509.Certificate) {
+func (h *Holder) roots() []*x509.Certificate {
 	all := h.trusted.Load()
 	if all == nil {
 		return []*x509.Certificate{h.Identity().CA}
 	}
 
-	for _, a := range *all {
-		roots = append(roots, a.cert)
-	}
-
-	return roots
+	return slicesx.Map(*all, func(a *Authority) *x509.Certificate { return a.cert })
 }
 
 // ServerTLS returns the configuration for accepting a connection now. It verifies a client certificate only if the

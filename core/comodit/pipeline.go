@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // outline is what a workflow keeps of a pipeline's stage or step, besides what it runs.
@@ -44,10 +45,7 @@ func Pipeline(r state.Reader, w *model.WorkflowRow) spec.Pipeline {
 	outlines := stored[[]outline](w.Comodit)
 
 	// A stage without steps exists only in the outlines.
-	var names []string
-	for _, row := range w.Stages {
-		names = append(names, row.Group)
-	}
+	names := slicesx.Map(w.Stages, func(row model.StageRow) string { return row.Group })
 
 	names = slices.Compact(names)
 	for i, stage := range outlines {

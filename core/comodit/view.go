@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // View is one of the collections in which ComodIT's routes show workflows. Its value is the name of the type in
@@ -37,14 +38,10 @@ func viewOf(w *model.WorkflowRow) View {
 }
 
 // filter returns the workflows of a range that the view shows.
-func (v View) filter(r state.Reader, inRange string) (shown []*model.WorkflowRow) {
-	for _, w := range state.List[model.WorkflowRow](r, inRange) {
-		if viewOf(w) == v || (v == Jobs && w.HasSchedule()) {
-			shown = append(shown, w)
-		}
-	}
-
-	return shown
+func (v View) filter(r state.Reader, inRange string) []*model.WorkflowRow {
+	return slicesx.Filter(state.List[model.WorkflowRow](r, inRange), func(w *model.WorkflowRow) bool {
+		return viewOf(w) == v || (v == Jobs && w.HasSchedule())
+	})
 }
 
 // List returns an organization's workflows in the view, sorted by their names there.

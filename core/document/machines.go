@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // placeOf returns the names of a host's organization and environment, and of the host itself. All are empty if the host
@@ -120,10 +121,7 @@ func TurnWaitReason(r state.Reader, ro *model.RolloutRow, hostID string) string 
 	}
 
 	// Which hosts it is waiting for right now depends on all the others, and only the rollout's own page says that.
-	var first []string
-	for _, role := range lookup.Roles(r, row.Order.After) {
-		first = append(first, role.Name)
-	}
+	first := slicesx.Map(lookup.Roles(r, row.Order.After), func(role *model.RoleRow) string { return role.Name })
 
 	if len(first) > 0 {
 		return wave + ", which comes after the hosts of " + strings.Join(first, " and ")

@@ -21,6 +21,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/exactjson"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Limits on how much of one revision is shown.
@@ -351,10 +352,7 @@ func (c *RevisionChanges) fields(r state.Reader, row, other state.Row) map[strin
 	case *model.HostgroupRow:
 		return map[string]any{"name": row.Name, "description": row.Description, "hosts": c.hostNames(row.Hosts)}
 	case *model.RoleRow:
-		var apps []string
-		for _, id := range row.AppIDs {
-			apps = append(apps, cmp.Or(lookup.ApplicationName(r, id), "(deleted)"))
-		}
+		apps := slicesx.Map(row.AppIDs, func(id string) string { return cmp.Or(lookup.ApplicationName(r, id), "(deleted)") })
 
 		fields := map[string]any{
 			"name":         row.Name,

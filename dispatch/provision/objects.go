@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // object is something on a platform, as the driver and as people see it.
@@ -175,11 +176,7 @@ func (d DriverQueries) Objects(
 		return d.physicalMachines(ctx, r, p, inv.call)
 	}
 
-	var docs []model.PlatformObject
-	for _, o := range inv.objects {
-		docs = append(docs, o.doc)
-	}
-
+	docs := slicesx.Map(inv.objects, func(o object) model.PlatformObject { return o.doc })
 	return docs, err
 }
 

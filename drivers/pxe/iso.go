@@ -6,6 +6,8 @@ import (
 	"errors"
 	"net/netip"
 	"strings"
+
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // ISOFile is iPXE's CD image.
@@ -34,10 +36,7 @@ func PatchISO(image []byte, services []netip.AddrPort) error {
 
 	record := root + nameOffset - recordName
 	config, size, ok := extentOf(image, record)
-	var chains []string
-	for _, service := range services {
-		chains = append(chains, "chain "+ScriptURL(service))
-	}
+	chains := slicesx.Map(services, func(service netip.AddrPort) string { return "chain " + ScriptURL(service) })
 
 	line := "\n APPEND dhcp && " + strings.Join(chains, " || ") + "\n"
 	if !ok || size == 0 || size+len(line) > sector || config+sector > len(image) {

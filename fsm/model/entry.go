@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/internal/pattern"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/slicesx"
 	"github.com/muster-hq/muster/internal/typo"
 )
 
@@ -264,10 +265,7 @@ func (e *Entry) checkType() error {
 		return fmt.Errorf("%s have a list of their own: move it from \"resources\" to %q", list, list)
 	}
 
-	var known []string
-	for _, d := range resourcetype.List() {
-		known = append(known, d.Name)
-	}
+	known := slicesx.Map(resourcetype.List(), func(d resourcetype.Definition) string { return d.Name })
 
 	if near := typo.Nearest(fmt.Sprintf("%.40s", e.Type), known); near != "" {
 		return fmt.Errorf("there is no collection %.40q: did you mean %q?", e.Type, near)
@@ -279,10 +277,7 @@ func (e *Entry) checkType() error {
 
 // checkFields refuses unknown fields. They are usually attributes in the wrong place, which must not be ignored.
 func (e *Entry) checkFields() error {
-	var known []string
-	for _, f := range fieldsOf(nil, reflect.ValueOf(e).Elem()) {
-		known = append(known, f.name)
-	}
+	known := slicesx.Map(fieldsOf(nil, reflect.ValueOf(e).Elem()), func(f field) string { return f.name })
 
 	for _, name := range slices.Sorted(maps.Keys(e.fields)) {
 		if !slices.Contains(known, name) {
@@ -326,11 +321,7 @@ func (e *Entry) checkAttributes() error {
 	}
 
 	// Tell the definition which attributes are templates, because their values aren't known yet.
-	var templated []string
-	for _, t := range e.Templates() {
-		templated = append(templated, t.Attribute)
-	}
-
+	templated := slicesx.Map(e.Templates(), func(t EntryTemplate) string { return t.Attribute })
 	return definition.Check(id, attributes, slices.Compact(templated))
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-hq/muster/internal/exactjson"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // These limits apply to an expansion, in addition to the limits for all applications.
@@ -481,12 +482,7 @@ func (x *expander) nameInstances(handler map[string]any) {
 			return []any{address}
 		}
 
-		var out []any
-		for _, name := range names {
-			out = append(out, name)
-		}
-
-		return out
+		return slicesx.Map(names, func(name string) any { return name })
 	}
 
 	if list, ok := handler["on"].([]any); ok {

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"slices"
 	"strings"
+
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Flavor is a kind of distribution, with the settings that its installer needs. The set of flavors is fixed (contract
@@ -147,21 +149,11 @@ func flavorID(of string) string { return GroupUUID("flavor", of) }
 
 // FlavorNamed returns the flavor with a name.
 func FlavorNamed(name string) (Flavor, bool) {
-	for _, f := range Flavors() {
-		if f.Name == name {
-			return f, true
-		}
-	}
-
-	return Flavor{}, false
+	return slicesx.Find(Flavors(), func(f Flavor) bool { return f.Name == name })
 }
 
 // FlavorNames lists the names for messages: "almalinux, centos, ...".
 func FlavorNames() string {
-	var names []string
-	for _, f := range Flavors() {
-		names = append(names, f.Name)
-	}
-
+	names := slicesx.Map(Flavors(), func(f Flavor) string { return f.Name })
 	return strings.Join(names, ", ")
 }

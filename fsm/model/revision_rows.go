@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // RevisionRow records one change of an organization's desired state. Its number is its position in the log
@@ -141,12 +143,8 @@ func (*PositionRow) Table() string { return "position" }
 func (p *PositionRow) Key() string { return p.HostID }
 
 // Ranges lists the host under each of its rollouts.
-func (p *PositionRow) Ranges() (ranges []string) {
-	for _, id := range p.Ahead {
-		ranges = append(ranges, AheadWith(id))
-	}
-
-	return ranges
+func (p *PositionRow) Ranges() []string {
+	return slicesx.Map(p.Ahead, AheadWith)
 }
 
 // Parent returns the host.

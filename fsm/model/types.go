@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/muster-hq/muster/internal/redact"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Type describes a type of object. Its routes and its location in site directories and exports are
@@ -38,25 +39,12 @@ func (t Type) Secrets() []string { return redact.Fields(reflect.TypeOf(t.New()).
 
 // TypeNamed returns the type with a name.
 func TypeNamed(name string) (t Type, ok bool) {
-	for _, t := range types() {
-		if t.Name == name {
-			return t, true
-		}
-	}
-
-	return Type{}, false
+	return slicesx.Find(types(), func(t Type) bool { return t.Name == name })
 }
 
 // TypesOf returns the types that belong to another type, in the order of their creation.
 func TypesOf(owner string) []Type {
-	var out []Type
-	for _, t := range types() {
-		if t.Owner == owner {
-			out = append(out, t)
-		}
-	}
-
-	return out
+	return slicesx.Filter(types(), func(t Type) bool { return t.Owner == owner })
 }
 
 // Types returns all object types in the order of their creation: an object comes after its owner, and after those to

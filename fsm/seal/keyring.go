@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Keyring contains the cluster keys of a node. It is safe for concurrent use.
@@ -60,12 +62,7 @@ func (r *Keyring) Keys() []*Key {
 
 // IDs returns the ids of all keys in the order of their addition.
 func (r *Keyring) IDs() []string {
-	var ids []string
-	for _, k := range r.Keys() {
-		ids = append(ids, k.id)
-	}
-
-	return ids
+	return slicesx.Map(r.Keys(), func(k *Key) string { return k.id })
 }
 
 // String returns the ids.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"regexp"
 	"regexp/syntax"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -83,13 +84,9 @@ func parseCost(text string) int {
 }
 
 func ignoresCase(text string) bool {
-	for _, group := range strings.Split(text, "(?")[1:] {
-		if strings.HasPrefix(strings.TrimLeft(group, "msU"), "i") {
-			return true
-		}
-	}
-
-	return false
+	return slices.ContainsFunc(strings.Split(text, "(?")[1:], func(group string) bool {
+		return strings.HasPrefix(strings.TrimLeft(group, "msU"), "i")
+	})
 }
 
 // nextRune splits off the first character of text. Escapes other than \x{...} can only denote small code points, and

@@ -18,7 +18,11 @@
 // share the list "resources", and have a Definition.
 package resourcetype
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/muster-hq/muster/internal/slicesx"
+)
 
 // PluginPrefix is the prefix of the names of resource types that plugins provide. Only the machine knows their
 // attributes.
@@ -59,13 +63,7 @@ type Definition struct {
 
 // Get returns the definition of a built-in resource type.
 func Get(name string) (Definition, bool) {
-	for _, d := range definitions() {
-		if d.Name == name {
-			return d, true
-		}
-	}
-
-	return Definition{}, false
+	return slicesx.Find(definitions(), func(d Definition) bool { return d.Name == name })
 }
 
 // Noun returns the word for one resource of any type: "link", "file", "plugin.motd".

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/internal/resourcetype/patch"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Limits of the work for one machine.
@@ -273,12 +274,7 @@ func (e *exposure) addOldCode(old patch.OldCode) {
 
 // find returns the installed package with a name.
 func (e *exposure) find(name string) (patch.Package, bool) {
-	i := slices.IndexFunc(e.installed, func(p patch.Package) bool { return p.Name == name })
-	if i < 0 {
-		return patch.Package{}, false
-	}
-
-	return e.installed[i], true
+	return slicesx.Find(e.installed, func(p patch.Package) bool { return p.Name == name })
 }
 
 // complete returns an exposure that equals e, and has its matches and totals.

@@ -19,6 +19,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 const (
@@ -90,10 +91,7 @@ func (v *version) renderQuadlet(name string) string {
 	add("PublishPort", want.Ports...)
 	add("Volume", want.Volumes...)
 
-	var words []string
-	for _, word := range want.Command {
-		words = append(words, strconv.Quote(literal(word)))
-	}
+	words := slicesx.Map(want.Command, func(word string) string { return strconv.Quote(literal(word)) })
 
 	add("Exec", strings.Join(words, " "))
 

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/internal/redact"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // New returns the resource types.
@@ -32,10 +33,7 @@ var errAmbiguous = errors.New("the file was not changed")
 
 // nameLines returns "line 3 of /f" or "lines 3, 9 of /f" for indexes. Errors do not quote lines, which may be secret.
 func nameLines(file string, indexes []int) string {
-	var numbers []string
-	for _, i := range indexes {
-		numbers = append(numbers, strconv.Itoa(i+1))
-	}
+	numbers := slicesx.Map(indexes, func(i int) string { return strconv.Itoa(i + 1) })
 
 	if len(numbers) == 1 {
 		return "line " + numbers[0] + " of " + file

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 type lines struct{ editor *textfile.Editor }
@@ -197,10 +198,7 @@ func isMisplaced(s *lineSet, all []string, indexes []int) bool {
 		return false
 	}
 
-	var old []string
-	for _, i := range indexes {
-		old = append(old, all[i])
-	}
+	old := slicesx.Map(indexes, func(i int) string { return all[i] })
 
 	r := s.region(all)
 	kept := s.rewrite(old)

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/accounts"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // System is the part of the machine that the resource type uses.
@@ -65,11 +66,8 @@ func (c *Type) observe(id string) (sys.Group, bool, error) {
 		return sys.Group{}, false, fmt.Errorf("group %s: %w", id, err)
 	}
 
-	if i := slices.IndexFunc(all, func(g sys.Group) bool { return g.Name == id }); i >= 0 {
-		return all[i], true, nil
-	}
-
-	return sys.Group{}, false, nil
+	group, exists := slicesx.Find(all, func(g sys.Group) bool { return g.Name == id })
+	return group, exists, nil
 }
 
 // Read returns name, gid and members.

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/internal/pattern"
 	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 	"github.com/muster-hq/muster/internal/resourcetype/version"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // provider drives one package manager. It only reads, simulates and commits. All decisions are made by manager, so that
@@ -233,12 +234,8 @@ func sorted(names []string) []string {
 }
 
 // captures returns the first group of each match.
-func captures(form *regexp.Regexp, text string) (found []string) {
-	for _, match := range form.FindAllStringSubmatch(text, -1) {
-		found = append(found, match[1])
-	}
-
-	return found
+func captures(form *regexp.Regexp, text string) []string {
+	return slicesx.Map(form.FindAllStringSubmatch(text, -1), func(match []string) string { return match[1] })
 }
 
 // bareName returns the name in a dependency such as "x>=1".

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype/patch"
 	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 	"github.com/muster-hq/muster/internal/resourcetype/version"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // updater is a provider that knows which updates are for security. keep is installed packages that must stay in their
@@ -327,10 +328,7 @@ func (c *Type) CheckFinished(ctx context.Context) error {
 
 func (s *survey) checkFinished() error {
 	const maxNames = 10
-	var names []string
-	for _, p := range s.unfinished() {
-		names = append(names, p.name+" is "+p.state)
-	}
+	names := slicesx.Map(s.unfinished(), func(p status) string { return p.name + " is " + p.state })
 
 	if len(names) == 0 {
 		return nil

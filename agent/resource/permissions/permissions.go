@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // maxListed is how many paths a difference names.
@@ -118,14 +119,8 @@ func targetOf(attr sys.Attr, isDir bool, declared posix.Declared, mode string) s
 }
 
 // differing returns the changes that have something to do.
-func (c *Type) differing(changes []change) (out []change) {
-	for _, ch := range changes {
-		if posix.AttrOf(c.sys, ch.Info) != ch.target {
-			out = append(out, ch)
-		}
-	}
-
-	return out
+func (c *Type) differing(changes []change) []change {
+	return slicesx.Filter(changes, func(ch change) bool { return posix.AttrOf(c.sys, ch.Info) != ch.target })
 }
 
 // describe says what the first changes do.

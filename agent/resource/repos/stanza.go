@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // fileHeader marks files that this package wrote.
@@ -62,11 +63,7 @@ func parseFile(text string) sourceFile {
 		return sourceFile{location: "(" + err.Error() + ")"}
 	}
 
-	var lines []string
-	for _, s := range stanzas {
-		lines = append(lines, stanzaLine(s))
-	}
-
+	lines := slicesx.Map(stanzas, stanzaLine)
 	return sourceFile{location: strings.Join(lines, "; "), foreign: len(lines) > 1 && !strings.HasPrefix(text, fileHeader)}
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Limits of a file, which is edited in memory.
@@ -202,12 +203,7 @@ func (e *Editor) ListNotes(dir string) ([]string, error) {
 		return nil, err
 	}
 
-	var names []string
-	for _, entry := range entries {
-		names = append(names, entry.Name())
-	}
-
-	return names, nil
+	return slicesx.Map(entries, os.DirEntry.Name), nil
 }
 
 // Put replaces the whole file of a part. The zero File deletes it.

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 const byteOrderMark = "\xef\xbb\xbf"
@@ -79,12 +81,8 @@ func (d *document) without(indexes []int) *document {
 	return rest
 }
 
-func (d *document) pick(indexes []int) (lines []string) {
-	for _, i := range indexes {
-		lines = append(lines, d.lines[i])
-	}
-
-	return lines
+func (d *document) pick(indexes []int) []string {
+	return slicesx.Map(indexes, func(i int) string { return d.lines[i] })
 }
 
 // replace replaces the lines at indexes with lines, pairwise. An empty or missing replacement deletes the old line.

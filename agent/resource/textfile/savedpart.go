@@ -4,6 +4,8 @@ import (
 	"hash/crc32"
 	"slices"
 	"strings"
+
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // savedPart is a part as the agent found it. It refers to the file's other lines only by their checksums.
@@ -80,10 +82,7 @@ func (p Part) restore(f File, s savedPart) (File, error) {
 		return f, err
 	}
 
-	var original []string
-	for _, line := range s.Lines {
-		original = append(original, string(line.Text))
-	}
+	original := slicesx.Map(s.Lines, func(line savedLine) string { return string(line.Text) })
 
 	indexes := p.Select(doc.lines)
 

@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // GatesOf returns the gates of an organization's gated environments, by environment id.
@@ -88,10 +89,6 @@ func IsWindowClosed(r state.Reader, envID string) bool {
 	return ok && env.Gates.Opens(r.Now()).After(r.Now())
 }
 
-func hostsOf(changes []*model.Change) (ids []string) {
-	for _, c := range changes {
-		ids = append(ids, c.HostID)
-	}
-
-	return ids
+func hostsOf(changes []*model.Change) []string {
+	return slicesx.Map(changes, func(c *model.Change) string { return c.HostID })
 }

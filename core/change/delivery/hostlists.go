@@ -20,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 	"github.com/muster-hq/muster/internal/sleep"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // A host list is a setting with a selector in its hosts field. Its value is the list of the hosts that match.
@@ -85,14 +86,10 @@ func storeHostList(tx *state.Tx, old *model.SettingRow, value json.RawMessage) e
 }
 
 // HostListSettings returns an organization's host lists, except for lists whose owner is being deleted.
-func HostListSettings(r state.Reader, orgID string) (all []*model.SettingRow) {
-	for _, row := range state.List[model.SettingRow](r, model.HostListsOf(orgID)) {
-		if lookup.CheckOwnerExists(r, row.Owner) == nil {
-			all = append(all, row)
-		}
-	}
-
-	return all
+func HostListSettings(r state.Reader, orgID string) []*model.SettingRow {
+	return slicesx.Filter(state.List[model.SettingRow](r, model.HostListsOf(orgID)), func(row *model.SettingRow) bool {
+		return lookup.CheckOwnerExists(r, row.Owner) == nil
+	})
 }
 
 // resolveHostLists updates host lists, which are settings whose value is the list of the hosts that match a selector.

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // OwnTrack returns the track of an environment. It returns a Conflict error if the environment has no PromoteFrom.
@@ -72,10 +73,7 @@ func listRevisions(r state.Reader, rows []*model.RevisionRow, source string) str
 		return "the state of " + source
 	}
 
-	var numbers []string
-	for _, number := range revision.Numbers(r, rows[0].OrgID, revision.IDs(rows)...) {
-		numbers = append(numbers, strconv.Itoa(number))
-	}
+	numbers := slicesx.Map(revision.Numbers(r, rows[0].OrgID, revision.IDs(rows)...), strconv.Itoa)
 
 	last := len(numbers) - 1
 	switch {

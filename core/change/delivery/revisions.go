@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Withdrawn is a note about a canceled revision that the transaction's own revision takes off the hosts.
@@ -216,11 +217,7 @@ func RepeatedRollout(tx *state.Tx, orgID string) (string, error) {
 
 // describeUnreleased names a rollout and its revisions, as in "rollout 1a2b (revision 41, 42)".
 func describeUnreleased(r state.Reader, u *model.UnreleasedRow) string {
-	var numbers []string
-	for _, number := range revision.Numbers(r, u.OrgID, u.Revisions...) {
-		numbers = append(numbers, strconv.Itoa(number))
-	}
-
+	numbers := slicesx.Map(revision.Numbers(r, u.OrgID, u.Revisions...), strconv.Itoa)
 	return "rollout " + u.Rollout + " (revision " + strings.Join(numbers, ", ") + ")"
 }
 

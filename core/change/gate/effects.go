@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // declared is work that the rows of a transaction do not show.
@@ -288,12 +289,8 @@ func startedWork(tx *state.Tx) (all []*model.MachineWork) {
 	return all
 }
 
-func drivenHosts(tx *state.Tx) (ids []string) {
-	for _, w := range startedWork(tx) {
-		ids = append(ids, w.HostID)
-	}
-
-	return ids
+func drivenHosts(tx *state.Tx) []string {
+	return slicesx.Map(startedWork(tx), func(w *model.MachineWork) string { return w.HostID })
 }
 
 func moves(tx *state.Tx) []state.RowChange[model.HostRow] {

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Limits of a dry run.
@@ -133,10 +134,7 @@ func checkUnshownHosts(ctx context.Context, tx *state.Tx, out *model.Plan, place
 		places = places[len(batch):]
 	}
 
-	var unchecked []string
-	for _, p := range places {
-		unchecked = append(unchecked, p.env+"/"+p.host.Name)
-	}
+	unchecked := slicesx.Map(places, func(p hostPlace) string { return p.env + "/" + p.host.Name })
 
 	out.Unchecked = len(unchecked)
 	out.AddUnknownSecrets(unchecked)

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // CreateHost creates a host without a machine (state DEFINED), with the settings, platform, distribution and
@@ -362,12 +363,6 @@ func addDefaultLabels(tx *state.Tx, hostID string, defaults model.Labels) error 
 }
 
 // copiedSettings returns the settings of a host for its copy, without the secrets that were generated for it alone.
-func copiedSettings(r state.Reader, h *model.HostRow) (all []model.Setting) {
-	for _, s := range lookup.OwnSettings(r, lookup.OwnerOf(h)) {
-		if !s.Generated {
-			all = append(all, s)
-		}
-	}
-
-	return all
+func copiedSettings(r state.Reader, h *model.HostRow) []model.Setting {
+	return slicesx.Filter(lookup.OwnSettings(r, lookup.OwnerOf(h)), func(s model.Setting) bool { return !s.Generated })
 }

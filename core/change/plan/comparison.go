@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 func keyOfTask(t *model.Task) resourceKey { return resourceKey{t.Type, t.Resource} }
@@ -406,10 +407,6 @@ func Summarize(all []Unapplied) string {
 		return model.PlainText(all[0].Sentence())
 	}
 
-	var titles []string
-	for _, u := range all {
-		titles = append(titles, u.Title)
-	}
-
+	titles := slicesx.Map(all, func(u Unapplied) string { return u.Title })
 	return model.PlainText("not applied: " + model.FirstNames(titles, maxNamed))
 }

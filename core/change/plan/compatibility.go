@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/slicesx"
 	"github.com/muster-hq/muster/internal/systems"
 )
 
@@ -47,10 +48,7 @@ func checkCompatibility(app *model.Application, vars, facts variables) error {
 		return err
 	}
 
-	var names []string
-	for _, c := range app.Compatibility {
-		names = append(names, c.String())
-	}
+	names := slicesx.Map(app.Compatibility, model.Compatibility.String)
 
 	have := strings.TrimSpace(fmt.Sprintf("%.40s %.40s", system.ID, system.Version))
 	return fmt.Errorf("the host has %s, but the application is made for %s. To try it anyway, add %q to the setting %s",

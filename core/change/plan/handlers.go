@@ -6,18 +6,15 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // handlers adds the actions of the handlers for any of the keys, in order. Repeated tasks are added once; a restart or
 // reload moves behind a later update.
 func (p *planner) handlers(keys ...string) { p.handle(newTriggers(keys)...) }
 
-func newTriggers(names []string) (triggers []model.DueTrigger) {
-	for _, name := range names {
-		triggers = append(triggers, model.DueTrigger{Name: name})
-	}
-
-	return triggers
+func newTriggers(names []string) []model.DueTrigger {
+	return slicesx.Map(names, func(name string) model.DueTrigger { return model.DueTrigger{Name: name} })
 }
 
 // handle is like handlers, but omits the actions that are done for all of their triggers.

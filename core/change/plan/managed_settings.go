@@ -10,23 +10,20 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // MissingSecrets returns the parameters of a context's application that ask for a generated secret and have no setting
 // yet.
-func MissingSecrets(r revision.View, ctx *model.ContextRow) (missing []model.Parameter) {
+func MissingSecrets(r revision.View, ctx *model.ContextRow) []model.Parameter {
 	app, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
 	if !ok {
 		return nil
 	}
 
-	for _, p := range app.Document.Parameters {
-		if p.Generate > 0 && resolve.ActiveSetting(r, resolve.ChainOf(r, lookup.OwnerOf(ctx)), p.Key) == nil {
-			missing = append(missing, p)
-		}
-	}
-
-	return missing
+	return slicesx.Filter(app.Document.Parameters, func(p model.Parameter) bool {
+		return p.Generate > 0 && resolve.ActiveSetting(r, resolve.ChainOf(r, lookup.OwnerOf(ctx)), p.Key) == nil
+	})
 }
 
 // checkEmptyLists keeps a host list (a setting that Muster fills with the hosts matching a selector) from removing

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Target is what a host is planned to have: a manifest for each application, in the order in which they are applied.
@@ -39,13 +40,7 @@ func (in Installation) working() string {
 
 // find returns the installation of an application, or the zero value and false.
 func (t Target) find(appID string) (Installation, bool) {
-	for _, in := range t {
-		if in.AppID == appID {
-			return in, true
-		}
-	}
-
-	return Installation{}, false
+	return slicesx.Find(t, func(in Installation) bool { return in.AppID == appID })
 }
 
 // HasSameApplications reports whether two targets have the same applications in the same order.

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // The verbs that control a rollout.
@@ -82,14 +83,8 @@ func (s status) retries(row *model.RolloutHostRow) bool {
 }
 
 // where returns the rows that satisfy a condition.
-func (s status) where(cond func(*model.RolloutHostRow) bool) (rows []*model.RolloutHostRow) {
-	for _, row := range s.rows {
-		if cond(row) {
-			rows = append(rows, row)
-		}
-	}
-
-	return rows
+func (s status) where(cond func(*model.RolloutHostRow) bool) []*model.RolloutHostRow {
+	return slicesx.Filter(s.rows, cond)
 }
 
 func (s status) in(want model.RolloutState) []*model.RolloutHostRow {

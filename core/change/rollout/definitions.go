@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Action defines an action that can be run on a host. It is the single source for rollouts, workflows, the API
@@ -72,12 +73,8 @@ func (a *Action) addVerb() {
 }
 
 // Definitions returns the user-facing definition of each action.
-func Definitions() (all []model.ActionDefinition) {
-	for _, a := range Actions() {
-		all = append(all, a.ActionDefinition)
-	}
-
-	return all
+func Definitions() []model.ActionDefinition {
+	return slicesx.Map(Actions(), func(a Action) model.ActionDefinition { return a.ActionDefinition })
 }
 
 // actionsByName is read for each host of a rollout, so it is computed once.

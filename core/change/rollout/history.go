@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // maxRevisionHosts is how many hosts that have a revision, or that lack it, are named.
@@ -61,10 +62,7 @@ func hasRows(row *model.RevisionRow) bool { return row.Edit.Applications || len(
 
 // visibleParts reports whether the caller may read any of the objects that a revision changes, and all of them.
 func (h History) visibleParts(row *model.RevisionRow) (some, all bool) {
-	var visible []bool
-	for _, owner := range row.Edit.Owners {
-		visible = append(visible, h.viewer.See(owner, false))
-	}
+	visible := slicesx.Map(row.Edit.Owners, func(owner model.Owner) bool { return h.viewer.See(owner, false) })
 
 	if row.Edit.Applications {
 		visible = append(visible, h.viewer.mayRead("", ""))

@@ -23,6 +23,7 @@ import (
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Limits of actions on selections.
@@ -370,10 +371,7 @@ func addToGroup(groups []model.PlanGroup, reason, host string) []model.PlanGroup
 
 // checkNames returns Invalid if the action would ignore an argument.
 func (a Action) checkNames(arguments map[string]json.RawMessage) error {
-	var names []string
-	for _, arg := range a.Arguments {
-		names = append(names, arg.Name)
-	}
+	names := slicesx.Map(a.Arguments, func(arg model.ActionArgument) string { return arg.Name })
 
 	for _, name := range slices.Sorted(maps.Keys(arguments)) {
 		if !slices.Contains(names, name) {

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Power asks the driver to start, stop, power off, reboot, pause or resume a host's machine (contract section 4.1).
@@ -196,11 +197,7 @@ func StateAfter(do model.MachineAction) model.MachineState {
 }
 
 func joinStates(states []model.MachineState) string {
-	var texts []string
-	for _, s := range states {
-		texts = append(texts, string(s))
-	}
-
+	texts := slicesx.Map(states, func(s model.MachineState) string { return string(s) })
 	return strings.Join(texts, " or ")
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // linkReferences prepares the settings with references, once all settings are known. A reference to a key that the site
@@ -90,10 +91,7 @@ func (c *checker) isDeclared(key string) bool {
 func (c *checker) checkSharedKeys() {
 	warned := map[*setting]bool{}
 	for _, s := range c.samplesWithoutChecks() {
-		var apps []*model.Application
-		for _, app := range s.applications {
-			apps = append(apps, &app.row.Document)
-		}
+		apps := slicesx.Map(s.applications, func(app *application) *model.Application { return &app.row.Document })
 
 		for _, shared := range model.SharedKeys(apps) {
 			for _, general := range c.byKey[shared.Key] {

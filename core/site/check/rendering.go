@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/freemarker"
+	"github.com/muster-hq/muster/internal/slicesx"
 	"github.com/muster-hq/muster/internal/systems"
 )
 
@@ -264,14 +265,9 @@ func (app *application) failureIn(item *yamldoc.Node, label string, err error) f
 
 // templatesOf returns the templates in a field of an item, or in all of its fields if field is "".
 func (app *application) templatesOf(item *yamldoc.Node, field string) []*template {
-	var found []*template
-	for _, t := range app.templates {
-		if t.Item == item && (field == "" || t.Field == field) {
-			found = append(found, t)
-		}
-	}
-
-	return found
+	return slicesx.Filter(app.templates, func(t *template) bool {
+		return t.Item == item && (field == "" || t.Field == field)
+	})
 }
 
 func (app *application) parameterNode(key string) *yamldoc.Node {

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // emergencyLife is how long one login of an emergency account satisfies a policy, and so how long one alert can cover.
@@ -118,11 +119,7 @@ func OrganizationsWithPolicy(r state.Reader, userID string) []string {
 }
 
 func organizationsWithPolicy(r state.Reader, memberships []Membership) []string {
-	var ids []string
-	for _, membership := range memberships {
-		ids = append(ids, membership.Owner.OrgID)
-	}
-
+	ids := slicesx.Map(memberships, func(membership Membership) string { return membership.Owner.OrgID })
 	return slices.DeleteFunc(model.Union(ids), func(orgID string) bool {
 		_, hasPolicy := Policy(r, orgID)
 		return !hasPolicy

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // The limits of sessions and of the keys that sign them.
@@ -159,12 +160,7 @@ func LoginKey(r state.Reader, id string) (model.LoginKey, bool) {
 		return model.LoginKey{}, false
 	}
 
-	i := slices.IndexFunc(row.Keys, func(k model.LoginKey) bool { return k.ID == id })
-	if i < 0 {
-		return model.LoginKey{}, false
-	}
-
-	return row.Keys[i], true
+	return slicesx.Find(row.Keys, func(k model.LoginKey) bool { return k.ID == id })
 }
 
 // OpenSession returns a session and its user. It returns an Unauthenticated error if the session was revoked or has

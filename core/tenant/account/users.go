@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // UserDoc returns the API document of a user, which omits the password hash.
@@ -187,12 +188,9 @@ func Memberships(r state.Reader, userID string) []Membership {
 
 // directMemberships lists the groups that name a user, at all levels of all organizations.
 func directMemberships(r state.Reader, userID string) []Membership {
-	var out []Membership
-	for _, g := range state.List[model.GroupRow](r, model.GroupsOfUser(userID)) {
-		out = append(out, Membership{g.Owner, g.Name})
-	}
-
-	return out
+	return slicesx.Map(state.List[model.GroupRow](r, model.GroupsOfUser(userID)), func(g *model.GroupRow) Membership {
+		return Membership{g.Owner, g.Name}
+	})
 }
 
 // MembershipsIn returns the groups that a user is in, at all levels of one organization. Either the user or the

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // The kinds of items that offboarding cannot undo, so that people must follow them up.
@@ -101,10 +102,7 @@ type traces struct {
 // earlier account with the same name.
 func readTraces(r state.Reader, orgID string, actors []string, since time.Time) traces {
 	t := traces{secretsRead: map[string]bool{}, secretsSet: map[string]bool{}, shellHosts: map[string]bool{}}
-	var needles [][]byte
-	for _, name := range actors {
-		needles = append(needles, model.ToJSON(name))
-	}
+	needles := slicesx.Map(actors, func(name string) []byte { return model.ToJSON(name) })
 
 	state.ReadLog(r, model.AuditLogOf(orgID), state.LogRange{Since: since}, func(l state.LogRecord) bool {
 		// Searching is much cheaper than decoding, and most records are by other people.

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // actionFunc fills in the arguments of an action that runs on the hosts of a selector. The session's arguments have the
@@ -217,10 +218,7 @@ func (s *session) confirmAction(action string, plan *model.Plan, selection spec.
 	var b strings.Builder
 	writePlanHosts(&b, plan)
 
-	var environments []string
-	for _, host := range selection.Items {
-		environments = append(environments, host.Environment)
-	}
+	environments := slicesx.Map(selection.Items, func(host model.HostSummary) string { return host.Environment })
 
 	environments = model.Union(environments)
 	sideEffect := ""

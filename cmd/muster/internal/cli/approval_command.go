@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/sleep"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // reportStored handles the error that says that a request was stored to wait for approval or for its time. It prints
@@ -169,10 +170,7 @@ func requestDetails(req *model.StoredRequest) string {
 	}
 
 	if c := req.Command; c != nil {
-		var words []string
-		for _, word := range c.Argv {
-			words = append(words, model.ShellWord(word))
-		}
+		words := slicesx.Map(c.Argv, model.ShellWord)
 
 		add("arguments: ", strings.Join(words, " "))
 		add("as: ", c.As)

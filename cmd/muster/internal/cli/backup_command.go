@@ -16,11 +16,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // backupCommand declares "muster backup", which saves, restores and checks copies of the cluster's whole
@@ -146,10 +148,7 @@ func restoreSnapshot(s *session) error {
 		return err
 	}
 
-	var members []string
-	for _, progress := range status.Members {
-		members = append(members, progress.Name)
-	}
+	members := slicesx.Map(status.Members, func(progress spec.ClusterMember) string { return progress.Name })
 
 	shortID := status.Cluster[:min(8, len(status.Cluster))]
 	effect := fmt.Sprintf("all data in the cluster %s (%s) with the backup from %s.",

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // confirmTimeout is how long a connected agent has to confirm a pause. It allows for a new leader, which must first
@@ -62,11 +63,7 @@ func (s *session) waitForPauses(ctx context.Context) error {
 		return nil
 	}
 
-	var names []string
-	for _, host := range unconfirmed {
-		names = append(names, host["env"]+"/"+host["host"])
-	}
-
+	names := slicesx.Map(unconfirmed, func(host map[string]string) string { return host["env"] + "/" + host["host"] })
 	return unfinishedf("the agent on %s has not confirmed the pause, and may still correct drift: "+
 		"before you work there, run muster-agent pause --for %s on the machine", someHosts(names), s.text("for"))
 }

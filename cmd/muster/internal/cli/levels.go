@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // settingLevelFlags adds the flags that settingLevel reads.
@@ -73,12 +74,6 @@ func flagLevel(s *session) (string, error) {
 }
 
 // given returns the flags that have values.
-func (s *session) given(flags ...string) (names []string) {
-	for _, name := range flags {
-		if s.peek(name) != "" {
-			names = append(names, name)
-		}
-	}
-
-	return names
+func (s *session) given(flags ...string) []string {
+	return slicesx.Filter(flags, func(name string) bool { return s.peek(name) != "" })
 }

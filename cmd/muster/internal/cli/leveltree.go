@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // treeRow is a line of a table with the objects of all levels. Object is a group or a setting.
@@ -38,12 +39,8 @@ func printTree[T any](s *session, op client.Op, rows func(tree T) []treeRow, col
 	return printStructs(s, rows(tree), cols)
 }
 
-func rowsOf[T any](env, host, of string, objects []T) (rows []treeRow) {
-	for _, o := range objects {
-		rows = append(rows, treeRow{env, host, of, o})
-	}
-
-	return rows
+func rowsOf[T any](env, host, of string, objects []T) []treeRow {
+	return slicesx.Map(objects, func(o T) treeRow { return treeRow{env, host, of, o} })
 }
 
 // groupTree prints the groups of all levels that have members.

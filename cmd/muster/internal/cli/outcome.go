@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 func fullHostName(h model.RolloutHost) string { return h.Environment + "/" + h.Host }
@@ -46,10 +47,7 @@ func workOutcome(h model.RolloutHost) string {
 		return "unchanged"
 	}
 
-	var effects []string
-	for _, task := range h.Effects.Tasks {
-		effects = append(effects, effectText(task))
-	}
+	effects := slicesx.Map(h.Effects.Tasks, effectText)
 
 	if h.Effects.More > 0 {
 		effects = append(effects, fmt.Sprintf("and %d more", h.Effects.More))

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/resourcetype/patch"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 const patchHelp = `Install operating system updates on hosts with apt, dnf or zypper.
@@ -181,10 +182,7 @@ func listUpdates(s *session, op client.Op) error {
 	}
 
 	unknown, err := s.selectedHosts(bothSelectors(op.Query.Get("q"), "updates:unknown"))
-	var names []string
-	for _, h := range unknown.Items {
-		names = append(names, h.Environment+"/"+h.Name)
-	}
+	names := slicesx.Map(unknown.Items, func(h model.HostSummary) string { return h.Environment + "/" + h.Name })
 
 	if len(names) > 0 {
 		s.note("the updates or security updates of these hosts are unknown: %s; to refresh them or see why, run "+

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // promoteCommand declares "muster promote".
@@ -185,10 +186,7 @@ func listTracks(s *session) error {
 
 // trackRow returns a track as a table shows it.
 func trackRow(track model.Track) json.RawMessage {
-	var hotfixes []int
-	for _, rev := range track.Hotfixes {
-		hotfixes = append(hotfixes, rev.Number)
-	}
+	hotfixes := slicesx.Map(track.Hotfixes, func(rev model.Revision) int { return rev.Number })
 
 	row := map[string]any{
 		"environment": track.Environment,

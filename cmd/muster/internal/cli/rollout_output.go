@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/sleep"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Times of following output.
@@ -328,10 +329,7 @@ func (f *outputFollower) showProgress(ctx context.Context, open []model.OutputGr
 		}
 	}
 
-	var parts []string
-	for _, g := range open {
-		parts = append(parts, someHosts(g.Hosts)+": "+g.Reason)
-	}
+	parts := slicesx.Map(open, func(g model.OutputGroup) string { return someHosts(g.Hosts) + ": " + g.Reason })
 
 	f.status.set(strings.Join(parts, "; "))
 	return nil

@@ -23,6 +23,7 @@ import (
 
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/suggest"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // section is a heading in "muster --help", with its commands.
@@ -85,10 +86,7 @@ func RootFor(args []string, version string, env func(string) string, others ...*
 	// them, to find a command that comes after one.
 	root.Flags().AddFlagSet(globalFlags())
 
-	var order []string
-	for _, cmd := range others {
-		order = append(order, cmd.Name())
-	}
+	order := slicesx.Map(others, (*cobra.Command).Name)
 
 	declared := map[*cobra.Command]command{}
 	for _, section := range tree() {

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // flagOfBody is the annotation of a flag that goes into the request body, so that fill does not send it as the query
@@ -164,10 +165,6 @@ func placeholders(route string) []string { return placeholdersOf(routeNamed(rout
 var placeholderPattern = regexp.MustCompile(`\{(\w+)`)
 
 // placeholdersOf returns the names of the path parameters in a pattern.
-func placeholdersOf(pattern string) (all []string) {
-	for _, m := range placeholderPattern.FindAllStringSubmatch(pattern, -1) {
-		all = append(all, m[1])
-	}
-
-	return all
+func placeholdersOf(pattern string) []string {
+	return slicesx.Map(placeholderPattern.FindAllStringSubmatch(pattern, -1), func(m []string) string { return m[1] })
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // configuredOrganization returns the organization in --org, in the muster.yaml of the directory dir, in MUSTER_ORG or
@@ -78,11 +79,7 @@ func (s *session) onlyOrganization() (string, error) {
 		return "", err
 	}
 
-	var names []string
-	for _, org := range orgs {
-		names = append(names, org.Name)
-	}
-
+	names := slicesx.Map(orgs, func(org model.Organization) string { return org.Name })
 	return onlyName(names, "organization",
 		"pass --org, set MUSTER_ORG, or run muster context set --org NAME", "muster org create NAME")
 }

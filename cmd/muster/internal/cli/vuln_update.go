@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/internal/slicesx"
 	"github.com/muster-hq/muster/internal/vuln"
 )
 
@@ -159,10 +160,7 @@ func updateAdvisories(s *session) error {
 		return err
 	}
 
-	var needed []vuln.Release
-	for _, table := range known {
-		needed = append(needed, vuln.Release(table.Release))
-	}
+	needed := slicesx.Map(known, func(table spec.AdvisoryTable) vuln.Release { return vuln.Release(table.Release) })
 
 	var snapshots []vuln.Snapshot
 	switch isFile := s.text("from") != ""; {

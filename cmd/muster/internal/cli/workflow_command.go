@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 const workflowHelp = `A workflow runs steps on one host after another, such as patch, reboot and check.
@@ -332,10 +333,7 @@ func showWorkflow(s *session, op client.Op) error {
 		return fmt.Errorf("read the workflow: %w", err)
 	}
 
-	var steps []string
-	for _, step := range workflow.Steps {
-		steps = append(steps, describeFields(step))
-	}
+	steps := slicesx.Map(workflow.Steps, func(step model.WorkflowStep) string { return describeFields(step) })
 
 	for _, stage := range workflow.Stages {
 		steps = append(steps, describeFields(stage))

@@ -31,6 +31,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/atomicfile"
 	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // devInfo is what `muster dev` prints, and writes to DIR/dev.json.
@@ -247,10 +248,7 @@ func (d *dev) openMachines(cfgs []config) error {
 		return nil
 	}
 
-	var urls []string
-	for _, c := range cfgs {
-		urls = append(urls, "amqps://"+c.BusListen)
-	}
+	urls := slicesx.Map(cfgs, func(c config) string { return "amqps://" + c.BusListen })
 
 	machines, err := newMachines(d.version, filepath.Join(d.dir, "machines"), urls, d.log.With("part", "simulation"))
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/exactjson"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Parse decodes a document for Field and Cell, keeping numbers exact. It returns nil for invalid JSON.
@@ -113,11 +114,9 @@ func OneLine(s string) string {
 
 // labelsCell formats labels as the commands take them.
 func labelsCell(labels map[string]any) string {
-	var pairs []string
-	for _, key := range slices.Sorted(maps.Keys(labels)) {
-		pairs = append(pairs, key+"="+Cell(labels[key]))
-	}
-
+	pairs := slicesx.Map(slices.Sorted(maps.Keys(labels)), func(key string) string {
+		return key + "=" + Cell(labels[key])
+	})
 	return strings.Join(pairs, ",")
 }
 

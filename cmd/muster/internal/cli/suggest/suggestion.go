@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
+	"github.com/muster-hq/muster/internal/slicesx"
 	"github.com/muster-hq/muster/internal/typo"
 )
 
@@ -144,19 +145,11 @@ func searchTree(group *cobra.Command, args []string) string {
 	}
 
 	if len(found) > maxSuggestions {
-		var paths []string
-		for _, cmd := range found {
-			paths = append(paths, cmd.CommandPath())
-		}
-
+		paths := slicesx.Map(found, (*cobra.Command).CommandPath)
 		return "name the type of object: " + strings.Join(paths, ", ")
 	}
 
-	var suggestions []string
-	for _, cmd := range found {
-		suggestions = append(suggestions, suggestionFor(cmd, args[1:]))
-	}
-
+	suggestions := slicesx.Map(found, func(cmd *cobra.Command) string { return suggestionFor(cmd, args[1:]) })
 	return didYouMean(suggestions...)
 }
 
@@ -298,14 +291,10 @@ func adviceForName(group *cobra.Command, args []string) string {
 }
 
 // similarCommands returns the subcommands whose names differ from name by a typing error.
-func similarCommands(group *cobra.Command, name string) (found []*cobra.Command) {
-	for _, cmd := range group.Commands() {
-		if cmd.IsAvailableCommand() && slices.ContainsFunc(append([]string{cmd.Name()}, cmd.Aliases...), isTypoOf(name)) {
-			found = append(found, cmd)
-		}
-	}
-
-	return found
+func similarCommands(group *cobra.Command, name string) []*cobra.Command {
+	return slicesx.Filter(group.Commands(), func(cmd *cobra.Command) bool {
+		return cmd.IsAvailableCommand() && slices.ContainsFunc(append([]string{cmd.Name()}, cmd.Aliases...), isTypoOf(name))
+	})
 }
 
 // isTypoOf returns a function that reports whether typed is probably a misspelling of a name. A word that starts with

@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	"github.com/spf13/cobra"
+
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // commandSynonyms lists commands that Muster doesn't have under those names. The file explains its format.
@@ -89,13 +91,9 @@ func findSynonym(root *cobra.Command, words []string) (best synonym, rest []stri
 
 // findFlagSynonym returns the first synonym of a flag that applies to cmd and has one of the operators.
 func findFlagSynonym(cmd *cobra.Command, flag string, operators ...string) (synonym, bool) {
-	for _, entry := range synonymsOfFlags() {
-		if entry.matches(flag) && slices.Contains(operators, entry.operator) && entry.appliesTo(cmd) {
-			return entry, true
-		}
-	}
-
-	return synonym{}, false
+	return slicesx.Find(synonymsOfFlags(), func(entry synonym) bool {
+		return entry.matches(flag) && slices.Contains(operators, entry.operator) && entry.appliesTo(cmd)
+	})
 }
 
 // appliesTo reports whether cmd is in the scope of a flag's synonym, and has the flag that replaces it.
