@@ -190,9 +190,12 @@ type snapshot struct{ sn *state.Snapshot }
 func NewSnapshot(sn *state.Snapshot) raft.FSMSnapshot { return &snapshot{sn} }
 
 // Persist writes the snapshot to raft's sink.
-func (s *snapshot) Persist(sink raft.SnapshotSink) error {
-	if err := s.sn.Write(sink); err != nil {
-		return errors.Join(err, sink.Cancel())
+func (s *snapshot) Persist(sink raft.SnapshotSink) error { return finish(sink, s.sn.Write(sink)) }
+
+// finish closes a sink that has been written, or cancels it if that has failed.
+func finish(sink raft.SnapshotSink, writeErr error) error {
+	if writeErr != nil {
+		return errors.Join(writeErr, sink.Cancel())
 	}
 
 	if err := sink.Close(); err != nil {
@@ -209,13 +212,5 @@ type checkpoint struct{ *state.Checkpoint }
 
 // Persist saves the checkpoint in the directory of raft's sink.
 func (c checkpoint) Persist(sink raft.SnapshotSink) error {
-	if err := c.Save(sink.(checkpointHolder).CheckpointDir()); err != nil {
-		return errors.Join(err, sink.Cancel())
-	}
-
-	if err := sink.Close(); err != nil {
-		return fmt.Errorf("close snapshot: %w", err)
-	}
-
-	return nil
+	return finish(sink, c.Save(sink.(checkpointHolder).CheckpointDir()))
 }

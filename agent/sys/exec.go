@@ -330,15 +330,7 @@ func (m *Machine) program(name string) (string, error) {
 		return "", fmt.Errorf("the program to run: %w", err)
 	}
 
-	// m.confined is an os.Root if the agent is confined to a directory. It refuses links that lead out of it.
-	var info os.FileInfo
-	var err error
-	if m.confined != nil {
-		info, err = m.confined.Stat(relative(name))
-	} else {
-		info, err = os.Stat(name)
-	}
-
+	info, err := m.stat(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return "", fmt.Errorf("%s does not exist on this machine: %w", name, fs.ErrNotExist)

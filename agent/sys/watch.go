@@ -301,13 +301,16 @@ func (w *watch) followTo(dir string, dirs map[string]os.FileInfo) (at string, ok
 }
 
 func (m *Machine) isDir(name string) bool {
-	var info os.FileInfo
-	var err error
+	info, err := m.stat(name)
+	return err == nil && info.IsDir()
+}
+
+// stat describes a file, and follows links. If the agent is confined to a directory, m.confined is an os.Root, which
+// refuses links that lead out of it.
+func (m *Machine) stat(name string) (os.FileInfo, error) {
 	if m.confined != nil {
-		info, err = m.confined.Stat(relative(name))
-	} else {
-		info, err = os.Stat(name)
+		return m.confined.Stat(relative(name))
 	}
 
-	return err == nil && info.IsDir()
+	return os.Stat(name)
 }

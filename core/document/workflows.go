@@ -31,7 +31,7 @@ func Workflow(r state.Reader, w *model.WorkflowRow) model.Workflow {
 	for _, row := range w.Stages {
 		stage := model.WorkflowStage{
 			Name:       row.Group + "/" + row.Name,
-			Workflow:   workflowName(r, row.WorkflowID),
+			Workflow:   lookup.NameOf[model.WorkflowRow](r, row.WorkflowID),
 			Hosts:      row.Selector,
 			Hostgroups: hostgroupNames(r, row.Hostgroups),
 		}
@@ -45,7 +45,7 @@ func Workflow(r state.Reader, w *model.WorkflowRow) model.Workflow {
 
 	if w.Kind == model.WithAction {
 		doc.Action = new(w.Action)
-		doc.Action.Workflow = workflowName(r, w.TargetID)
+		doc.Action.Workflow = lookup.NameOf[model.WorkflowRow](r, w.TargetID)
 	}
 
 	doc.Normalize()
@@ -60,14 +60,6 @@ func Operations(r state.Reader, w *model.WorkflowRow) []model.Operation {
 	}
 
 	return all
-}
-
-func workflowName(r state.Reader, id string) string {
-	if w, ok := state.Get[model.WorkflowRow](r, id); ok {
-		return w.Name
-	}
-
-	return ""
 }
 
 func hostgroupNames(r state.Reader, ids []string) (names []string) {

@@ -39,6 +39,15 @@ func ByID[T any, P object[T]](r state.Reader, orgID, id string) (*T, error) {
 	return row, nil
 }
 
+// NameOf returns the name of an object, or "" if it does not exist.
+func NameOf[T any, P object[T]](r state.Reader, id string) string {
+	if row, ok := state.Get[T, P](r, id); ok {
+		return P(row).Base().Name
+	}
+
+	return ""
+}
+
 // All returns an owner's objects of type T, sorted by name.
 func All[T any, P object[T]](r state.Reader, ownerID string) []*T {
 	return SortedByName(state.List[T, P](r, model.ObjectsOf(ownerID)), func(row *T) string { return P(row).Base().Name })
@@ -170,11 +179,7 @@ func Contexts(r state.Reader, orgID, hostID string) []*model.ContextRow {
 
 // ApplicationName returns the name of an application, or "" if it does not exist.
 func ApplicationName(r state.Reader, appID string) string {
-	if a, ok := state.Get[model.ApplicationRow](r, appID); ok {
-		return a.Name
-	}
-
-	return ""
+	return NameOf[model.ApplicationRow](r, appID)
 }
 
 // PlatformOf returns a host's platform and the context that attaches it. It returns a NotFound error if the host does
@@ -252,11 +257,7 @@ func OrganizationName(r state.Reader, orgID string) string {
 
 // EnvironmentName returns the name of an environment, or "" if it does not exist.
 func EnvironmentName(r state.Reader, envID string) string {
-	if env, ok := state.Get[model.EnvironmentRow](r, envID); ok {
-		return env.Name
-	}
-
-	return ""
+	return NameOf[model.EnvironmentRow](r, envID)
 }
 
 // PresenceOf returns what is known about the connection of a host's agent. It returns false if the host has no agent,
