@@ -330,12 +330,7 @@ func (n *Node) sendKeys(body []byte) ([]byte, error) {
 }
 
 func decodeKeyIDs(body []byte) ([]string, error) {
-	var ids []string
-	if err := json.Unmarshal(body, &ids); err != nil {
-		return nil, fmt.Errorf("%w: a request for keys: %w", errFrame, err)
-	}
-
-	return ids, nil
+	return decodeMessage[[]string]("a request for keys", body)
 }
 
 // SnapshotKeys returns the sorted ids of the cluster keys that are needed to read a state in another cluster:
@@ -353,8 +348,7 @@ func SnapshotKeys(all []*state.DataKeys) []string {
 		})
 	}
 
-	slices.Sort(ids)
-	return slices.Compact(ids)
+	return model.Union(ids)
 }
 
 // TryKeys checks that keys can unwrap every data key in all. It skips the cluster's own domain, which a restore doesn't

@@ -64,8 +64,7 @@ type order struct {
 func (o *order) progress() Progress {
 	p := Progress{Order: *o.body, Ended: maps.Clone(o.ended)}
 	if o.begun != nil {
-		b := *o.begun
-		p.Begun = &b
+		p.Begun = new(*o.begun)
 	}
 
 	return p
@@ -345,11 +344,9 @@ func (c *contents) replaceAlerts(key string) {
 }
 
 func (c *contents) dropAlerts(key string) {
-	for s, m := range c.outstanding {
-		if m.Alert != nil && Key(m.Alert.Type, m.Alert.Resource) == key {
-			delete(c.outstanding, s)
-		}
-	}
+	maps.DeleteFunc(c.outstanding, func(_ uint64, m Message) bool {
+		return m.Alert != nil && Key(m.Alert.Type, m.Alert.Resource) == key
+	})
 }
 
 func (c *contents) hasAlert(key string) bool {

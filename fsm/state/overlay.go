@@ -54,8 +54,13 @@ func (s *RowSet) Capture(r Reader, names ...RowName) {
 		}
 
 		// Decrypt now, because the key may have been rotated by the time the set is read.
-		rec := &record{table: name.Table, key: name.Key, ranges: stored.ranges, plaintext: true}
-		rec.value = mustOpenValue(r, stored)
+		rec := &record{
+			table:     name.Table,
+			key:       name.Key,
+			ranges:    stored.ranges,
+			plaintext: true,
+			value:     mustOpenValue(r, stored),
+		}
 		rec.cache.Store(stored.cache.Load())
 		s.add(name, rec)
 	}
@@ -104,8 +109,7 @@ func recordOf(row Row) *record {
 	}
 
 	rec := &record{table: row.Table(), key: row.Key(), ranges: cleanRanges(row.Ranges()), value: value, plaintext: true}
-	object := any(row)
-	rec.cache.Store(&object)
+	rec.cache.Store(new(any(row)))
 	return rec
 }
 

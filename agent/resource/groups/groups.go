@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/accounts"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // System is the part of the machine that the resource type uses.
@@ -60,11 +61,8 @@ func (c *Type) observe(id string) (sys.Group, bool, error) {
 		return sys.Group{}, false, fmt.Errorf("group %s: %w", id, err)
 	}
 
-	if i := slices.IndexFunc(all, func(g sys.Group) bool { return g.Name == id }); i >= 0 {
-		return all[i], true, nil
-	}
-
-	return sys.Group{}, false, nil
+	group, exists := slicesx.Find(all, func(g sys.Group) bool { return g.Name == id })
+	return group, exists, nil
 }
 
 // Read returns name, gid and members.
@@ -244,7 +242,7 @@ func command(id string, w Want, d resource.Diff) (argv []string, err error) {
 	busyBox, err := accounts.OnlyBusyBox()
 
 	// "present" differs if the group has to be created or deleted. Deletion is handled first.
-	_, create := d.Expected["present"]
+	create := d.Has("present")
 	switch {
 	case err != nil:
 		return nil, err

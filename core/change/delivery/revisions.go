@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Withdrawn is a note about a canceled revision that the transaction's own revision takes off the hosts.
@@ -216,11 +217,7 @@ func RepeatedRollout(tx *state.Tx, orgID string) (string, error) {
 
 // describeUnreleased names a rollout and its revisions, as in "rollout 1a2b (revision 41, 42)".
 func describeUnreleased(r state.Reader, u *model.UnreleasedRow) string {
-	var numbers []string
-	for _, number := range revision.Numbers(r, u.OrgID, u.Revisions...) {
-		numbers = append(numbers, strconv.Itoa(number))
-	}
-
+	numbers := slicesx.Map(revision.Numbers(r, u.OrgID, u.Revisions...), strconv.Itoa)
 	return "rollout " + u.Rollout + " (revision " + strings.Join(numbers, ", ") + ")"
 }
 
@@ -249,8 +246,13 @@ func (w *write) hold(
 		return errNothingToHold
 	}
 
-	u := &model.UnreleasedRow{OrgID: ro.OrgID, Rollout: ro.ID, Revisions: ro.Revisions, Options: w.writeOptions()}
-	u.Route = w.Route
+	u := &model.UnreleasedRow{
+		OrgID:     ro.OrgID,
+		Rollout:   ro.ID,
+		Revisions: ro.Revisions,
+		Options:   w.writeOptions(),
+		Route:     w.Route,
+	}
 	if err := revision.Hold(tx, u, diff, others); err != nil {
 		return err
 	}
@@ -373,9 +375,7 @@ func replaceRollout(tx *state.Tx, ro *model.RolloutRow, other *model.UnreleasedR
 		ro.Reason = ""
 	}
 
-	if ro.Replaces == "" {
-		ro.Replaces = old.ID
-	}
+	ro.Replaces = cmp.Or(ro.Replaces, old.ID)
 
 	old.Unreleased = false
 	old.Windows = nil

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Limits of a dry run.
@@ -33,8 +34,12 @@ const (
 // be provisioned, the plan shows the files rendered for it and what will be installed once its agent has enrolled.
 // DryRun writes to tx, and stops when ctx ends.
 func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool, see resolve.See) (model.Plan, error) {
-	out := model.Plan{DryRun: true, Objects: []model.PlanObjects{}, Hosts: []model.PlanHost{}}
-	out.Uninstalls = map[string][]string{}
+	out := model.Plan{
+		DryRun:     true,
+		Objects:    []model.PlanObjects{},
+		Hosts:      []model.PlanHost{},
+		Uninstalls: map[string][]string{},
+	}
 	if err := delivery.Deliver(tx); err != nil {
 		return out, err
 	}
@@ -129,10 +134,7 @@ func checkUnshownHosts(ctx context.Context, tx *state.Tx, out *model.Plan, place
 		places = places[len(batch):]
 	}
 
-	var unchecked []string
-	for _, p := range places {
-		unchecked = append(unchecked, p.env+"/"+p.host.Name)
-	}
+	unchecked := slicesx.Map(places, func(p hostPlace) string { return p.env + "/" + p.host.Name })
 
 	out.Unchecked = len(unchecked)
 	out.AddUnknownSecrets(unchecked)

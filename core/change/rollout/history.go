@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // maxRevisionHosts is how many hosts that have a revision, or that lack it, are named.
@@ -61,10 +62,7 @@ func hasRows(row *model.RevisionRow) bool { return row.Edit.Applications || len(
 
 // visibleParts reports whether the caller may read any of the objects that a revision changes, and all of them.
 func (h History) visibleParts(row *model.RevisionRow) (some, all bool) {
-	var visible []bool
-	for _, owner := range row.Edit.Owners {
-		visible = append(visible, h.viewer.See(owner, false))
-	}
+	visible := slicesx.Map(row.Edit.Owners, func(owner model.Owner) bool { return h.viewer.See(owner, false) })
 
 	if row.Edit.Applications {
 		visible = append(visible, h.viewer.mayRead("", ""))
@@ -148,20 +146,19 @@ func (h History) rolloutsOf(row *model.RevisionRow) (rollouts []*model.RolloutRo
 
 func (h History) describe(number int, row *model.RevisionRow) model.Revision {
 	doc := model.Revision{
-		Number:     number,
-		Title:      row.Title,
-		State:      h.stateOf(row),
-		Created:    model.FormatTime(row.Created),
-		Actor:      row.Actor,
-		Rollout:    row.Rollout,
-		Reverts:    h.viewer.index.Number(row.Reverts),
-		RevertedBy: h.viewer.index.Number(row.RevertedBy),
-		Kind:       row.Kind,
-		Promotes:   h.viewer.index.Numbers(row.Promotes...),
-		AwaitedBy:  h.awaitedBy(row),
+		Number:      number,
+		Title:       row.Title,
+		State:       h.stateOf(row),
+		Created:     model.FormatTime(row.Created),
+		Actor:       row.Actor,
+		Rollout:     row.Rollout,
+		Reverts:     h.viewer.index.Number(row.Reverts),
+		RevertedBy:  h.viewer.index.Number(row.RevertedBy),
+		Kind:        row.Kind,
+		Promotes:    h.viewer.index.Numbers(row.Promotes...),
+		AwaitedBy:   h.awaitedBy(row),
+		Environment: revision.TrackName(h.viewer.State, row.Track),
 	}
-
-	doc.Environment = revision.TrackName(h.viewer.State, row.Track)
 
 	// The title and the messages may name any of the objects.
 	_, seesAll := h.visibleParts(row)

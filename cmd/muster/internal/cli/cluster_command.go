@@ -170,8 +170,8 @@ directory, which stays there until you delete it.`,
 }
 
 func finalizeUpgrade(s *session, op client.Op) error {
-	var result spec.FinalizedUpgrade
-	if err := s.cl.Call(s.ctx, op, &result); err != nil {
+	result, err := receive[spec.FinalizedUpgrade](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -185,7 +185,7 @@ func finalizeUpgrade(s *session, op client.Op) error {
 		format = "There is nothing to finalize. The schema is already %d.\n"
 	}
 
-	_, err := fmt.Fprintf(s.out.W, format, result.Schema)
+	_, err = fmt.Fprintf(s.out.W, format, result.Schema)
 	return err
 }
 
@@ -203,13 +203,18 @@ func reports(done string) func(s *session, op client.Op) error {
 			text = fmt.Sprintf(done, s.args[0])
 		}
 
-		if s.out.IsDocument() {
-			return s.out.PrintValue(map[string]any{"success": true, "result": text})
-		}
-
-		_, err := fmt.Fprintln(s.out.W, text)
-		return err
+		return printSuccess(s, text)
 	}
+}
+
+// printSuccess prints the result of a command that has no document to show.
+func printSuccess(s *session, result string) error {
+	if s.out.IsDocument() {
+		return s.out.PrintValue(map[string]any{"success": true, "result": result})
+	}
+
+	_, err := fmt.Fprintln(s.out.W, result)
+	return err
 }
 
 // statusTimeout is how long a node may take to report the cluster's status, which includes querying its peers.

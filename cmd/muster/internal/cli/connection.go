@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -124,9 +125,8 @@ func (s *session) clientOf(apiRoot string) (*client.Client, error) {
 		Warn:      s.noteWarnings,
 		Revision:  s.revisions.add,
 		AwaitedBy: s.revisions.addAwaiting,
+		Plan:      s.peek("plan"),
 	}
-
-	cfg.Plan = s.peek("plan")
 	keyFile := s.connectionValue("api-key-file")
 	passwordFile := ""
 	if cfg.User != "" { // with a login, only some commands need the password
@@ -198,9 +198,7 @@ func (s *session) newClient(cfg client.Config) (*client.Client, error) {
 	cfg.HTTP = s.http
 	cfg.Strict = true
 	cfg.CLIVersion = s.cmd.Root().Version
-	if cfg.URL == "" {
-		cfg.URL = defaultAPI
-	}
+	cfg.URL = cmp.Or(cfg.URL, defaultAPI)
 
 	cl, err := client.New(cfg)
 	if err != nil {

@@ -87,8 +87,8 @@ You can restore the desired state (reapply), keep the change (adopt), or tolerat
 // showSync prints the status of a host with its reason. JSON and YAML instead show everything that keeps the host from
 // being in sync.
 func showSync(s *session, op client.Op) error {
-	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -202,8 +202,8 @@ func showDrift(s *session) error {
 		}
 	}
 
-	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -304,9 +304,7 @@ func fileDiff(s *session, host map[string]string, id string) (text string, more 
 		b.WriteString("\n")
 	}
 
-	for line := range strings.Lines(diff.Diff) {
-		b.WriteString(output.OneLine(strings.TrimSuffix(line, "\n")) + "\n")
-	}
+	writeIndented(&b, "", diff.Diff)
 
 	return b.String(), true
 }
@@ -329,9 +327,7 @@ func playbookDiffs(s *session, host map[string]string, name string) string {
 	var b strings.Builder
 	for _, file := range status.Diffs {
 		b.WriteString("\n")
-		for line := range strings.Lines(file.Diff) {
-			b.WriteString(output.OneLine(strings.TrimSuffix(line, "\n")) + "\n")
-		}
+		writeIndented(&b, "", file.Diff)
 	}
 
 	return b.String()

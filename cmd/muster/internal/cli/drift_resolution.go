@@ -129,8 +129,8 @@ func waiverRequest(s *session, op *client.Op) error {
 // phrase did, such as "waived".
 func printWaiver(did string) func(*session, client.Op) error {
 	return func(s *session, op client.Op) error {
-		var doc json.RawMessage
-		if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		doc, err := receive[json.RawMessage](s, op)
+		if err != nil {
 			return err
 		}
 
@@ -224,8 +224,8 @@ func adoptDrift(s *session, op client.Op) error {
 		}
 	}
 
-	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -297,7 +297,5 @@ func writeAdoption(b *strings.Builder, a *model.Adoption) {
 		fmt.Fprintf(b, "  %s\n", output.OneLine(edit))
 	}
 
-	for line := range strings.Lines("\n" + a.Diff + "\n") {
-		fmt.Fprintln(b, output.OneLine(strings.TrimSuffix(line, "\n")))
-	}
+	writeIndented(b, "", "\n"+a.Diff+"\n")
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -105,8 +104,8 @@ func addDefaultWaves(s *session, doc map[string]any, _ string) error {
 
 // environmentGates prints an environment's gates. If flags specify new values, it stores them first.
 func environmentGates(s *session) error {
-	op := client.Op{Name: "environments.show"}
-	if err := s.fill(&op, s.args); err != nil {
+	op, err := s.operation("environments.show", s.args)
+	if err != nil {
 		return err
 	}
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // confirmTimeout is how long a connected agent has to confirm a pause. It allows for a new leader, which must first
@@ -16,8 +17,8 @@ const confirmTimeout = 15 * time.Second
 
 // pauseHost pauses one host, and leaves the confirmation to waitForPauses.
 func pauseHost(s *session, op client.Op) error {
-	var pause json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &pause); err != nil {
+	pause, err := receive[json.RawMessage](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -62,11 +63,7 @@ func (s *session) waitForPauses(ctx context.Context) error {
 		return nil
 	}
 
-	var names []string
-	for _, host := range unconfirmed {
-		names = append(names, host["env"]+"/"+host["host"])
-	}
-
+	names := slicesx.Map(unconfirmed, func(host map[string]string) string { return host["env"] + "/" + host["host"] })
 	return unfinishedf("the agent on %s has not confirmed the pause, and may still correct drift: "+
 		"before you work there, run muster-agent pause --for %s on the machine", someHosts(names), s.text("for"))
 }

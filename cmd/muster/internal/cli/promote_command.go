@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // promoteCommand declares "muster promote".
@@ -64,8 +65,8 @@ func promote(s *session) error {
 		return showPromotionDiff(s)
 	}
 
-	op := client.Op{Name: "promotion.start"}
-	if err := s.fill(&op, s.args); err != nil {
+	op, err := s.operation("promotion.start", s.args)
+	if err != nil {
 		return err
 	}
 
@@ -82,8 +83,8 @@ func promote(s *session) error {
 
 // callTrackChange sends a promotion or a return to an earlier time, and says what it has started.
 func (s *session) callTrackChange(op client.Op) error {
-	var change model.TrackChange
-	if err := s.cl.Call(s.ctx, op, &change); err != nil {
+	change, err := receive[model.TrackChange](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -119,13 +120,13 @@ func showPromotionDiff(s *session) error {
 		return usagef("--diff only shows the changes, so --%s would have no effect: omit one of them", name)
 	}
 
-	op := client.Op{Name: "promotion.diff.show"}
-	if err := s.fill(&op, s.args); err != nil {
+	op, err := s.operation("promotion.diff.show", s.args)
+	if err != nil {
 		return err
 	}
 
-	var diff model.PromotionDiff
-	if err := s.cl.Call(s.ctx, op, &diff); err != nil {
+	diff, err := receive[model.PromotionDiff](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -185,10 +186,7 @@ func listTracks(s *session) error {
 
 // trackRow returns a track as a table shows it.
 func trackRow(track model.Track) json.RawMessage {
-	var hotfixes []int
-	for _, rev := range track.Hotfixes {
-		hotfixes = append(hotfixes, rev.Number)
-	}
+	hotfixes := slicesx.Map(track.Hotfixes, func(rev model.Revision) int { return rev.Number })
 
 	row := map[string]any{
 		"environment": track.Environment,

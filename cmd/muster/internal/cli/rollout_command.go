@@ -119,8 +119,8 @@ func rolloutFilterFlags(f *pflag.FlagSet) {
 
 // listRollouts implements "muster rollout list".
 func listRollouts(s *session) error {
-	op := client.Op{Name: "rollouts.list"}
-	if err := s.fill(&op, nil); err != nil {
+	op, err := s.operation("rollouts.list", nil)
+	if err != nil {
 		return err
 	}
 
@@ -210,8 +210,8 @@ func controlRollout(s *session, verb string) error {
 
 // callRollout calls an operation that returns a rollout, and prints the rollout.
 func (s *session) callRollout(op client.Op) error {
-	var ro model.Rollout
-	if err := s.cl.Call(s.ctx, op, &ro); err != nil {
+	ro, err := receive[model.Rollout](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -246,6 +246,12 @@ func (s *session) callRollout(op client.Op) error {
 	}
 
 	return nil
+}
+
+// startRollout is the send function of a command whose only result is a rollout.
+func startRollout(s *session, op client.Op) error {
+	s.reported = true // nothing is done until the rollout has succeeded
+	return s.callRollout(op)
 }
 
 // noteAfterCancel says which hosts keep the revisions of a canceled rollout, and how to take the revisions off them.

@@ -64,8 +64,8 @@ func runColumns() []output.Column {
 // runWorkflow implements "muster workflow run".
 func runWorkflow(s *session) error {
 	name := s.args[len(s.args)-1]
-	op := client.Op{Name: "workflows.run"}
-	if err := s.fill(&op, []string{name}); err != nil {
+	op, err := s.operation("workflows.run", []string{name})
+	if err != nil {
 		return err
 	}
 
@@ -80,8 +80,8 @@ func runWorkflow(s *session) error {
 		}
 	}
 
-	var run model.WorkflowRun
-	if err := s.cl.Call(s.ctx, op, &run); err != nil {
+	run, err := receive[model.WorkflowRun](s, op)
+	if err != nil {
 		return err
 	}
 
@@ -253,9 +253,7 @@ func writePlanOperations(b *strings.Builder, all []model.PlanOperations) {
 		fmt.Fprintf(b, "\n%s\n", output.OneLine(where))
 		for i, op := range p.Operations {
 			fmt.Fprintf(b, "  %d. %s\n", i+1, output.OneLine(strings.TrimSuffix(op.Title+": "+op.Command, ": ")))
-			for line := range strings.Lines(op.Script) {
-				fmt.Fprintf(b, "       %s\n", output.OneLine(strings.TrimSuffix(line, "\n")))
-			}
+			writeIndented(b, "       ", op.Script)
 
 			if op.Error != "" {
 				fmt.Fprintf(b, "     would fail: %s\n", output.OneLine(op.Error))

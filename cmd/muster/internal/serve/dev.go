@@ -31,6 +31,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/atomicfile"
 	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // devInfo is what `muster dev` prints, and writes to DIR/dev.json.
@@ -247,10 +248,7 @@ func (d *dev) openMachines(cfgs []config) error {
 		return nil
 	}
 
-	var urls []string
-	for _, c := range cfgs {
-		urls = append(urls, "amqps://"+c.BusListen)
-	}
+	urls := slicesx.Map(cfgs, func(c config) string { return "amqps://" + c.BusListen })
 
 	machines, err := newMachines(d.version, filepath.Join(d.dir, "machines"), urls, d.log.With("part", "simulation"))
 	if err != nil {
@@ -494,24 +492,18 @@ func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 func (d *dev) administrator(ctx context.Context) (id, file string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, devStartTimeout)
 	defer cancel()
-	n := d.members[0].core.cluster
-	for {
-		ws := state.NewWatchSet()
-		u, err := account.UserByName(n.Local().Watched(ws), adminName)
-		if err == nil {
-			for _, m := range d.members {
-				if _, err := os.Stat(m.cfg.passwordFile()); err == nil {
-					return u.ID, m.cfg.passwordFile(), nil
-				}
-			}
+	admin, err := awaitFirstAdministrator(ctx, d.members[0].core.cluster.Local)
+	if err != nil {
+		return "", "", fmt.Errorf("wait for the first administrator: %w", err)
+	}
 
-			return u.ID, d.members[0].cfg.passwordFile(), nil
-		}
-
-		if err := ws.Wait(ctx); err != nil {
-			return "", "", fmt.Errorf("wait for the first administrator: %w", err)
+	for _, m := range d.members {
+		if _, err := os.Stat(m.cfg.passwordFile()); err == nil {
+			return admin.ID, m.cfg.passwordFile(), nil
 		}
 	}
+
+	return admin.ID, d.members[0].cfg.passwordFile(), nil
 }
 
 // loopback replaces an unspecified address in URLs for this machine.

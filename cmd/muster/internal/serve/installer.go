@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/deploy"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 const (
@@ -198,8 +199,7 @@ func (in installs) hubs(ownHost string) []string {
 		}
 	}
 
-	slices.Sort(urls)
-	return slices.Compact(urls)
+	return model.Union(urls)
 }
 
 // ownHost returns the name or address at which others reach a listener of this node.
