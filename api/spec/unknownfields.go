@@ -67,7 +67,7 @@ func memberTypes(t reflect.Type, object *ordered.Object) map[string]reflect.Type
 // has a field that t lacks, and then changes doc. title names the object.
 func CheckKnownFields(title string, t reflect.Type, doc any) error {
 	if paths := DropUnknownFields(t, doc); len(paths) > 0 {
-		return model.Errorf(model.Invalid, "%s has the field %.200q, which this version of muster doesn't know and would "+
+		return model.Errorf(model.Invalid, "%s has the field %.200q, which this program doesn't know and would "+
 			"lose; nothing was done: upgrade muster to the server's version, which muster version prints", title, paths[0])
 	}
 

@@ -22,6 +22,9 @@ func untypedCallers() []string {
 		// These send only some fields of an object.
 		"createSiteOrganization", "discovery", "environmentGates", "hostLabel",
 
+		// This refuses the fields that the typed client would drop.
+		"exportSite",
+
 		// This repeats a query parameter.
 		"promote",
 
