@@ -450,7 +450,12 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	c.wg.Go(func() { snapshots.run(coreCtx) })
 	c.wg.Go(func() { apiServer.RecordRefusals(m.stopping(coreCtx)) })
 	c.wg.Go(func() { logWarnings(coreCtx, node.Warnings, m.log) })
-	c.wg.Go(func() { duties.fleet.KeepWarm(coreCtx, node.Local) })
+	c.wg.Go(func() {
+		index := packageIndexFile{path: filepath.Join(m.cfg.Data, "package-index"), log: m.log, node: node}
+		index.try("the package index was not loaded", index.load)
+		c.wg.Go(func() { index.saveRegularly(coreCtx) })
+		duties.fleet.KeepWarm(coreCtx, node.Local)
+	})
 
 	// Nodes that form a cluster together may each have written a password file, but only one password is in use.
 	if isNewMember {
