@@ -50,6 +50,9 @@ linters:
       # Tests hold long scripts and expected output, and a scenario is one function.
       - path: _test\.go
         linters: [gocognit, lll, unparam]
+      # This struct has fields only in the build that tests upgrades.
+      - path: internal/resourcetype/
+        text: futureAttributes is unused
 
 formatters:
   enable: [gofmt]

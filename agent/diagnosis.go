@@ -162,6 +162,7 @@ func (o DiagnoseOptions) checkExchange(ctx context.Context, s *bus.Session) bus.
 			if err != nil && ctx.Err() == nil {
 				return denied(err)
 			}
+
 		case d, ok := <-deliveries: // closed when ctx ends
 			if !ok {
 				return bus.Failed(errors.New("no readable response to an encrypted request has arrived"), exchangeAdvice)

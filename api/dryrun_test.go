@@ -336,7 +336,7 @@ func TestDryRunShowsThePlan(t *testing.T) {
 	}
 
 	gone := s.plan("DELETE", web1+"/applications/web?dry_run=true", "")
-	if d := diffs(gone); d != "" || !strings.Contains(gone.Hosts[0].Warning, "the machine cannot be asked") {
+	if d := diffs(gone); d != "" || !strings.Contains(gone.Hosts[0].Warning, "can't check what the change would replace") {
 		t.Errorf("uninstalling: %+v", gone)
 	}
 

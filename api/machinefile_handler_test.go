@@ -317,5 +317,5 @@ func TestDryRunOfUninstallAsksTheAgent(t *testing.T) {
 	}
 
 	agents.err = model.Errorf(model.Conflict, "the agent of the host is down")
-	s.play([]exchange{{"DELETE", at + "?dry_run=true", "", 200, "cannot be asked: the agent of the host is down"}})
+	s.play([]exchange{{"DELETE", at + "?dry_run=true", "", 200, "or remove, because the agent of the host is down"}})
 }

@@ -114,7 +114,7 @@ func (r *run) measureRates(ctx context.Context, op string, clients int) (ours, t
 
 	defer func() { err = errors.Join(err, p.stop()) }()
 
-	for round := range pick(r, 6, 2) {
+	for round := range pick(r, 4, 2) {
 		etcd, err := r.load(ctx, p.load, p.etcd, op, clients)
 		if err != nil {
 			return nil, nil, fmt.Errorf("etcd: %w", err)
