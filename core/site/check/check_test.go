@@ -150,7 +150,7 @@ func habitsOfAnsibleUsers() []habit {
 		// Types
 		{"a boolean without ?c", `files: [{path: /a, content: "ssl ${tls}"}]`, "",
 			mistake, "web.yaml:2", "write tls?c"},
-		{"a boolean next to a secret", `files: [{path: /a, content: "${password}\n${tls}"}]`, "password: !env PASSWORD",
+		{"a boolean next to a secret", `files: [{path: /a, mode: "600", content: "${password}\n${tls}"}]`, "password: !env PASSWORD",
 			mistake, "web.yaml:2", "write tls?c"},
 		{"a list without ?join", `files: [{path: /a, content: "<#if tls>${sites}</#if>"}]`, "",
 			warning, "web.yaml:2", "sites is a list"},
@@ -352,7 +352,7 @@ trees: [{name: t, path: /t, templates: ["*.conf"]}]
 
 func TestWhatIsOnlyKnownLaterIsNotReported(t *testing.T) {
 	t.Parallel()
-	content := func(text string) string { return "files:\n- path: /a\n  content: |\n    " + text }
+	content := func(text string) string { return "files:\n- path: /a\n  mode: '600'\n  content: |\n    " + text }
 	sealed := "key: !sealed 1." + strings.Repeat("A", 200)
 	for _, c := range [][2]string{
 		{content(`<#if key?length lt 12><#stop "too short"></#if>${key?number}`), "key: !env KEY"},

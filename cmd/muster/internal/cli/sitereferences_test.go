@@ -30,7 +30,7 @@ roles:
 `
 
 const storeFile = `parameters: [{key: password, schema: {type: string, secret: true}}, {key: users}]
-files: [{path: /store, content: "${port} ${password?length} ${(users[0].password == password)?c}"}]
+files: [{path: /store, mode: "600", content: "${port} ${password?length} ${(users[0].password == password)?c}"}]
 `
 
 func TestSiteWithReferencesIsAppliedExportedAndRenamed(t *testing.T) {
