@@ -265,6 +265,8 @@ func (a *lightAgent) receive(ctx context.Context, data []byte) error {
 		return handle(ctx, a, data, kind, a.onQuery)
 	case wire.KindPolicy:
 		return handle(ctx, a, data, kind, neverFails(func(p wire.Policy) { a.presence.Policy.Digest = p.Digest }))
+	case wire.KindAddresses:
+		return handle(ctx, a, data, kind, neverFails(func(to wire.Addresses) { a.presence.Addresses = to.Digest() }))
 	case wire.KindExecution:
 		return handle(ctx, a, data, kind, neverFails(a.executions.Offer))
 	case wire.KindGrant:

@@ -15,6 +15,7 @@ const (
 	addressPattern  = `\d+\.\d+\.\d+\.\d+`
 	durationPattern = `(?:[\d.]+(?:ms|[smhd]))+|\d+ (?:second|minute|hour|day)s?`
 	sizePattern     = `[\d.]+ ?[kKMG]i?B`
+	commitPattern   = `[0-9a-f]{7}, [A-Z]\w+` // with its author; muster.lock has the version of the build
 )
 
 // wildcard stands for any text within a line, or for any number of lines if it is alone on its line.
@@ -62,7 +63,7 @@ func containsMessage(output, message string) bool {
 
 // linePattern returns a regular expression for a line of a page, and the line's IDs. Each ID has a group.
 func linePattern(line string) (expression string, ids []string) {
-	kinds := []string{idPattern, datePattern, timePattern, addressPattern, durationPattern, sizePattern}
+	kinds := []string{idPattern, datePattern, timePattern, addressPattern, durationPattern, sizePattern, commitPattern}
 	varying := regexp.MustCompile(`\.\.\.|\b(?:(` + strings.Join(kinds, `)|(`) + `))\b`)
 	end := 0
 	for _, m := range varying.FindAllStringSubmatchIndex(line, -1) {
