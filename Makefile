@@ -118,7 +118,7 @@ bench-agent: build ## compare the agent with Puppet, CFEngine and Ansible (needs
 	@go test -C test/bench -tags lab,nomsgpack -v -run '^$$' -bench AgainstAnsible -benchtime 1x -timeout 30m .
 
 .PHONY: bench-publish
-bench-publish: ## put the results of the benchmarks that you have run into docs/develop/benchmarks.md
+bench-publish: ## put the results of the benchmarks that you have run into the pages in docs/develop
 	@cp bench/*.json test/report/published/
 	@go generate ./test/report
 
