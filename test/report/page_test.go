@@ -24,6 +24,9 @@ func details() [][2]string {
 	return [][2]string{
 		{"day100", "A day with 100 hosts"},
 		{"day1000", "A day with 1,000 hosts"},
+		{"dayrabbitmq", "A day with 1,000 hosts on RabbitMQ"},
+		{"restboltdb", "Writes and reads with the default log store"},
+		{"fleet", "Lists of 10,000 hosts, and commands on 1,000 agents"},
 		{"web", "The web interface"},
 	}
 }
