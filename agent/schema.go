@@ -32,7 +32,8 @@ func (a *Agent) checkUnderstood(order wire.Order, steps []step, unknownInSteps s
 	}
 
 	for _, s := range steps {
-		needsType := s.Verb == wire.VerbApply || s.Verb == wire.VerbAct
+		// A step that only reports the server's error may name something else, such as an application.
+		needsType := s.Fail == "" && (s.Verb == wire.VerbApply || s.Verb == wire.VerbAct)
 		if needsType && a.types.Get(s.Type) == nil {
 			return a.tooOldError("the resource type " + strconv.Quote(s.Type))
 		}

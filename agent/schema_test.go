@@ -41,6 +41,7 @@ func TestOrderFromLaterVersionIsRefusedBeforeItsFirstStep(t *testing.T) {
 	for name, c := range map[string]struct{ order, step, unknown string }{
 		"known":          {"", file + `"want": {"validate": ["x"], "_secret": {"attributes": ["owner"]}}`, ""},
 		"notes":          {"", file + `"notes": {"later": 1}`, ""},
+		"failed render":  {"", `"collection": "applications", "verb": "apply", "fail": "no such setting"`, ""},
 		"order field":    {`"later": 1,`, file + `"want": {}`, `"later"`},
 		"mode":           {`"mode": "later",`, file + `"want": {}`, `the mode "later"`},
 		"step field":     {"", file + `"later": true`, `"later"`},
