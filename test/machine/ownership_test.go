@@ -263,7 +263,7 @@ func handsOver(r *rig) {
 	r.install(`{"name":"one","services":[{"name":"t-shared","enabled":true}],`+shared+`}`, "c", "one")
 	r.create(`{"name":"two","services":[{"name":"t-shared.service","enabled":true}],`+shared+`}`, "c", "two")
 	r.contains(r.musterFails("app", "install", "two", host), "describe /etc/t-shared.conf differently")
-	r.uninstallAsPredicted("two", "Keep package t-shared as application one describes it")
+	r.uninstallAsPredicted("two", "Keep package t-shared as application one declares it")
 	r.expect("id -un both; systemctl is-active t-shared; cat /run/t-shared.conf", "both\nactive\none")
 	r.sh("echo drift >/etc/t-shared.conf")
 	r.contains(r.waitDrift(1), `"one"`)
