@@ -49,7 +49,7 @@ func (l Linux) Facts() map[string]any {
 		"product":         product,
 		"hypervisor":      l.Hypervisor,
 		"timezone":        zone,
-		"selinux":         selinuxMode(readText("/sys/fs/selinux/enforce")),
+		"selinux":         selinuxMode(readText(l.Root + "/sys/fs/selinux/enforce")),
 		"firewallManager": firewallManager(l.Root),
 		allow.Fact:        l.Allow.String(),
 	}
