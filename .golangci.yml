@@ -51,8 +51,8 @@ linters:
       - path: _test\.go
         linters: [gocognit, lll, unparam]
       # This struct has fields only in the build that tests upgrades.
-      - path: internal/resourcetype/
-        text: futureAttributes is unused
+      - path: ^(dispatch/wire|internal/resourcetype)/
+        text: futureFields is unused
 
 formatters:
   enable: [gofmt]

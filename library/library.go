@@ -44,7 +44,7 @@ func Get(name string) (Application, error) {
 
 	source, err := files.ReadFile("applications/" + name + ".yaml")
 	if err == nil {
-		return Application{Name: name, Source: string(source)}, nil
+		return Application{Name: name, Source: futureSource(source)}, nil
 	}
 
 	if near := typo.Nearest(name, Names()); near != "" {

@@ -140,6 +140,8 @@ type Step struct {
 // Risky marks a step as dangerous. If the step changes something, its whole order is rolled back unless the check
 // passes and the agent can still reach the bus.
 type Risky struct {
+	futureFields
+
 	Timeout int      `json:"timeout"`         // seconds
 	Check   []string `json:"check,omitempty"` // program and arguments
 	Undo    []string `json:"undo,omitempty"`  // runs after the resources were put back

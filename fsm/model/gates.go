@@ -9,6 +9,8 @@ import (
 
 // Gates restrict the changes to the hosts of an environment. The zero value restricts nothing.
 type Gates struct {
+	futureFields
+
 	// ApprovalAbove is how many hosts one person may change in an hour without approval. Sessions count too.
 	ApprovalAbove *int   `json:"approvalAbove,omitempty"`
 	MaxHosts      string `json:"maxHosts,omitempty"` // hosts in progress across all rollouts: "5" or "25%"
@@ -23,7 +25,9 @@ const (
 )
 
 // IsZero reports whether there is no gate.
-func (g Gates) IsZero() bool { return g.ApprovalAbove == nil && !g.Paces() }
+func (g Gates) IsZero() bool {
+	return g.ApprovalAbove == nil && !g.Paces() && g.futureFields == futureFields{}
+}
 
 // Paces reports whether the gates can make hosts wait for a maintenance window or for other hosts.
 func (g Gates) Paces() bool { return g.MaxHosts != "" || len(g.Windows) > 0 }

@@ -21,6 +21,8 @@ const (
 // Risky marks a change as risky. The agent undoes such a change unless it can still reach the bus and the check passes
 // afterward. Use `true` for the defaults, or `false` to turn off an inherited mark.
 type Risky struct {
+	futureFields
+
 	// Timeout is the number of seconds in which the check must pass and the agent must reconnect, from 5 to 3600. The
 	// default is 60.
 	Timeout int `json:"timeout,omitempty"`
@@ -37,7 +39,7 @@ type riskyFields Risky
 
 // MarshalJSON encodes a Risky without options as a boolean.
 func (r Risky) MarshalJSON() ([]byte, error) {
-	if r.Timeout == 0 && len(r.Check)+len(r.Undo) == 0 {
+	if r.Timeout == 0 && len(r.Check)+len(r.Undo) == 0 && r.futureFields == (futureFields{}) {
 		return json.Marshal(!r.Off)
 	}
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // sinceTag is the struct tag with the schema that introduced a field, as in `since:"2"`. Fields of the first schema
@@ -48,6 +49,11 @@ func newerField(v reflect.Value, schema int) (name string) {
 			name = cmp.Or(name, newerField(element, schema))
 		}
 	case reflect.Struct:
+		if v.Type() == reflect.TypeFor[model.Entry]() { // its attributes are raw JSON
+			entry := v.Interface().(model.Entry)
+			name = NewerField(resourcetype.DecodeWant(entry.Type, entry.Attributes), uint32(schema))
+		}
+
 		for field, value := range v.Fields() {
 			since, _ := strconv.Atoi(field.Tag.Get(sinceTag)) // 0 without the tag
 			if since > schema && !value.IsZero() {

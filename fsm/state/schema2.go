@@ -2,5 +2,5 @@
 
 package state
 
-// Schema is 2 in the build that tests upgrades: see TestMixedVersions.
+// Schema is 2 in the build that tests upgrades: see TestUpgradeKeepsHostsAndAgents.
 const Schema uint32 = 2

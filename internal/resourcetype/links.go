@@ -9,7 +9,7 @@ import (
 
 // Link is a symbolic or hard link.
 type Link struct {
-	futureAttributes
+	futureFields
 
 	// Ensure is whether the link exists.
 	Ensure string `json:"ensure,omitempty" enum:"present,absent"`

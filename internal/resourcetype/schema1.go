@@ -2,5 +2,5 @@
 
 package resourcetype
 
-// futureAttributes is empty, except in the build that tests upgrades.
-type futureAttributes struct{}
+// futureFields is empty, except in the build that tests upgrades.
+type futureFields struct{}

@@ -2,7 +2,7 @@
 
 package resourcetype
 
-// futureAttributes has an attribute that released agents don't know: see TestOldAgentRefusesNewAttribute.
-type futureAttributes struct {
+// futureFields has a field that released versions don't know: see TestUpgradeKeepsHostsAndAgents.
+type futureFields struct {
 	Future bool `json:"future,omitempty" since:"2"`
 }

@@ -1,5 +1,15 @@
 package resourcetype
 
+import "encoding/json"
+
+// DecodeWant returns the result of NewWant with the attributes that fit into it. It skips all others, such as a
+// template in place of a number.
+func DecodeWant(name string, attributes json.RawMessage) any {
+	want := NewWant(name)
+	_ = json.Unmarshal(attributes, want) // it continues after a mismatch
+	return want
+}
+
 // NewWant returns a pointer to an empty struct with all attributes that a step can have for a resource type, in its
 // desired state or as the arguments of an action. It returns nil unless the type is built in.
 func NewWant(name string) any {

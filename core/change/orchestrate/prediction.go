@@ -48,9 +48,7 @@ func CheckAgentSchema(r state.Reader, h *model.PlanHost) error {
 
 	for _, change := range h.Changes {
 		for _, task := range change.Planned {
-			// Without a desired state or a built-in type, this fails and leaves no attributes to check.
-			want := resourcetype.NewWant(task.Type)
-			_ = json.Unmarshal(task.Want, want)
+			want := resourcetype.DecodeWant(task.Type, task.Want)
 			if name := state.NewerField([]any{task, want}, agent.Schema); name != "" {
 				return fmt.Errorf("its agent, version %s, is too old for %q in %s %s: run muster agent upgrade first",
 					agent.Version, name, resourcetype.Noun(task.Type), task.Resource)

@@ -16,11 +16,12 @@ const agentSettings = "/etc/muster-agent/"
 // most specific first and may be nil. The first that is not nil decides whether the change is risky. If it is not, the
 // result is nil. Otherwise each field comes from the first setting that has it.
 func inheritRisky(settings ...*model.Risky) *model.Risky {
-	if first := cmp.Or(settings...); first == nil || first.Off {
+	first := cmp.Or(settings...)
+	if first == nil || first.Off {
 		return nil
 	}
 
-	out := &model.Risky{}
+	out := new(*first)
 	for _, setting := range settings {
 		if setting == nil {
 			continue

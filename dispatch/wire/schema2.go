@@ -1,0 +1,8 @@
+//go:build muster_schema2
+
+package wire
+
+// futureFields has a field that released versions don't know: see TestUpgradeKeepsHostsAndAgents.
+type futureFields struct {
+	Future bool `json:"future,omitempty" since:"2"`
+}
