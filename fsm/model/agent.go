@@ -74,9 +74,8 @@ type AgentSync struct {
 	AgentID      string `json:"agentId"`
 	LastSequence uint64 `json:"lastSequence"` // sequence number of the newest order
 
-	// Epoch is the epoch in which the agent enrolled or last reported its sync state. It is 0 in rows written by older
-	// versions.
-	Epoch   uint64 `json:"epoch,omitempty"`
+	// Epoch is the epoch in which the agent enrolled or last reported its sync state.
+	Epoch   uint64 `json:"epoch"`
 	Journal string `json:"journal,omitempty"` // id of the agent's journal; "": not reported yet
 	Digest  string `json:"digest,omitempty"`  // digest of the finished orders when it reported its sync state
 }

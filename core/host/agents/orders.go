@@ -40,7 +40,7 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		return nil, false, model.Errorf(model.Internal, "agent %s has no sync state", agent.ID)
 	}
 
-	if !InSync(tx, agent, syncRow) {
+	if syncRow.Epoch != tx.Epoch() {
 		return nil, false, nil
 	}
 

@@ -158,16 +158,11 @@ func recordProblem(tx *state.Tx, p *model.Presence, t Transition) error {
 // is kept, because comparing the two shows whether the journal was lost.
 func recordJournals(tx *state.Tx, ts []Transition) error {
 	for _, t := range ts {
-		a, ok := state.Get[model.Agent](tx, t.AgentID)
-		if !ok || !JournalChanged(tx, t.AgentID, t.Journal) {
+		if !JournalChanged(tx, t.AgentID, t.Journal) {
 			continue
 		}
 
-		sync, ok := state.Edit[model.AgentSync](tx, t.AgentID)
-		if !ok || !InSync(tx, a, sync) {
-			continue
-		}
-
+		sync, _ := state.Edit[model.AgentSync](tx, t.AgentID) // JournalChanged has found it
 		sync.Journal = t.Journal
 		if err := state.Put(tx, sync); err != nil {
 			return err
@@ -184,12 +179,7 @@ func JournalChanged(r state.Reader, agentID, journal string) bool {
 	}
 
 	sync, ok := state.Get[model.AgentSync](r, agentID)
-	if !ok || sync.Journal == journal {
-		return false
-	}
-
-	a, ok := state.Get[model.Agent](r, agentID)
-	return ok && InSync(r, a, sync)
+	return ok && sync.Journal != journal && sync.Epoch == r.Epoch()
 }
 
 // ReportExcess reports, for the host of each agent, that the agent sends too many messages. Unknown agents are skipped.

@@ -42,26 +42,12 @@ type HeldOrder struct {
 	Steps        []StepOutcome // those that have ended
 }
 
-// InSync reports whether an agent may receive orders, which is the case if it enrolled in this epoch or has reported
-// its SyncState. Until then, it may already have run changes that the restored state shows as open.
-func InSync(r state.Reader, a *model.Agent, l *model.AgentSync) bool {
-	if l.Epoch != 0 {
-		return l.Epoch == r.Epoch()
-	}
-
-	// A row of an older version. An epoch is the time of its beginning, in milliseconds, or later.
-	return a.Enrolled.UnixMilli() >= 0 && uint64(a.Enrolled.UnixMilli()) >= r.Epoch()
-}
-
-// AgentInSync is like InSync, but takes the agent's ID. An unknown agent is in sync.
+// AgentInSync reports whether an agent may receive orders, which is the case if it enrolled in this epoch or has
+// reported its SyncState. Until then, it may already have run changes that the restored state shows as open. An unknown
+// agent is in sync.
 func AgentInSync(r state.Reader, agentID string) bool {
-	a, ok := state.Get[model.Agent](r, agentID)
-	if !ok {
-		return true
-	}
-
-	l, ok := state.Get[model.AgentSync](r, agentID)
-	return !ok || InSync(r, a, l)
+	row, ok := state.Get[model.AgentSync](r, agentID)
+	return !ok || row.Epoch == r.Epoch()
 }
 
 // OutOfSync returns the ids of the agents that have not reported their sync state in this epoch.
@@ -126,7 +112,7 @@ func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err 
 	syncRow, ok := state.Edit[model.AgentSync](tx, agentID)
 
 	// The epoch counts restores. s.Above is the sequence number above which the request asked for orders.
-	if !ok || InSync(tx, a, syncRow) || s.Epoch != tx.Epoch() || s.Above > KnownUpTo(tx, a) {
+	if !ok || syncRow.Epoch == tx.Epoch() || s.Epoch != tx.Epoch() || s.Above > KnownUpTo(tx, a) {
 		return false, nil
 	}
 

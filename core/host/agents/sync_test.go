@@ -312,24 +312,6 @@ func TestChangeThatRanACommandWithOnceAfterTheSnapshotIsInterrupted(t *testing.T
 	}
 }
 
-// Without an epoch, the agent is in sync if it enrolled since the epoch began.
-func TestLanesOfAnOlderVersion(t *testing.T) {
-	t.Parallel()
-	w := coretest.New(t)
-	at := time.UnixMilli(int64(5))
-	for enrolled, want := range map[time.Time]bool{
-		at:                            true,
-		at.Add(-4 * time.Millisecond): true,
-		at.Add(-6 * time.Millisecond): false,
-		{}:                            false,
-	} {
-		a := &model.Agent{Enrolled: enrolled}
-		if got := agents.InSync(w.DB.Local(), a, &model.AgentSync{}); got != want { // the epoch is 1
-			t.Errorf("enrolled at %d ms: %v", enrolled.UnixMilli(), got)
-		}
-	}
-}
-
 // The cleaner of all organizations visits each number of a host, so one agent could keep it busy for ever.
 func TestAgentCannotReportAChangeWithAHugeNumber(t *testing.T) {
 	t.Parallel()
