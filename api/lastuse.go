@@ -37,7 +37,7 @@ func (r *recentIDs) add(id string) {
 	r.seen.Add(id, time.Now())
 }
 
-// recordUse stores when and from where the caller's API key or session was last used, unless that was stored recently.
+// recordUse stores when the caller's API key or session was last used, unless that was stored recently.
 // It commits in the background, so that a read does not wait for the leader. If too many such commits are running or
 // one fails, a later request tries again.
 func (s *Server) recordUse(c *call, r state.Reader) {
@@ -62,7 +62,6 @@ func (s *Server) recordUse(c *call, r state.Reader) {
 
 	// Remember the id before the commit, so that concurrent requests don't all start one.
 	s.uses.add(id)
-	address := addressText(c)
 
 	// The commit outlasts the request, so it cannot use the request's context.
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.Timeout)
@@ -71,7 +70,7 @@ func (s *Server) recordUse(c *call, r state.Reader) {
 			cancel()
 			<-s.useSlots
 		}()
-		err := s.cfg.Store.Update(ctx, func(tx *state.Tx) error { return account.NoteUse(tx, id, address) })
+		err := s.cfg.Store.Update(ctx, func(tx *state.Tx) error { return account.NoteUse(tx, id) })
 		if err != nil && model.CodeOf(err) != model.Unavailable {
 			s.cfg.Log.Debug("the last use of a key or session was not written", "error", err)
 		}

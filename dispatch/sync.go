@@ -154,7 +154,6 @@ func syncState(s wire.SyncState) agents.SyncState {
 		Journal:     s.Journal,
 		Floor:       s.Floor,
 		Highest:     s.Highest,
-		Digest:      s.Digest,
 		Complete:    s.Complete(),
 		AlertsReset: s.AlertsReset,
 	}

@@ -118,9 +118,8 @@ func (t *TOTPRow) Parent() (table, key string) { return "user", t.UserID }
 // LastUseRow records when an API key or session was last used. It is a separate row so that using a key doesn't
 // conflict with editing it.
 type LastUseRow struct {
-	ID      string    `json:"id"` // ID of the key or session
-	Time    time.Time `json:"time"`
-	Address string    `json:"address,omitempty"`
+	ID   string    `json:"id"` // ID of the key or session
+	Time time.Time `json:"time"`
 }
 
 // LastUseEvery is how often the last use is written, at most.

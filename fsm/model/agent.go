@@ -77,7 +77,6 @@ type AgentSync struct {
 	// Epoch is the epoch in which the agent enrolled or last reported its sync state.
 	Epoch   uint64 `json:"epoch"`
 	Journal string `json:"journal,omitempty"` // id of the agent's journal; "": not reported yet
-	Digest  string `json:"digest,omitempty"`  // digest of the finished orders when it reported its sync state
 }
 
 // Table names the table of sync states.

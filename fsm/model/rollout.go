@@ -240,7 +240,6 @@ type RolloutHostRow struct {
 
 	// Idle is true if the host had nothing to do when it was listed. Percentages of hosts don't include it.
 	Idle     bool   `json:"idle,omitempty"`
-	Linked   bool   `json:"linked,omitempty"`   // it was not selected, but its settings link to a selected host
 	Follows  bool   `json:"follows,omitempty"`  // its turn only releases the changes that links have caused
 	Destroys string `json:"destroys,omitempty"` // id of the machine that its turn destroys
 	Turn     *Turn  `json:"turn,omitempty"`     // only in the run of a workflow

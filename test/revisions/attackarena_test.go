@@ -268,7 +268,7 @@ func (w *arena) countWrite(route string, r request, got response) {
 func (w *arena) noteKeyUse() {
 	view := w.db.Local()
 	if key, err := account.KeyByToken(view, w.key); err == nil && account.LastUseDue(view, key.ID) {
-		w.update(func(tx *state.Tx) error { return account.NoteUse(tx, key.ID, "192.0.2.1") })
+		w.update(func(tx *state.Tx) error { return account.NoteUse(tx, key.ID) })
 	}
 }
 

@@ -411,7 +411,6 @@ func Enlist(tx *state.Tx, ro *model.RolloutRow, changeID string) error {
 
 		// The hosts that an action selected already have rows. This one is affected only because one of its settings links to
 		// a selected host. The Follows flag makes it receive the change without running the action.
-		row.Linked = ro.Action != nil
 		row.Follows = ro.Action != nil
 	}
 

@@ -20,8 +20,7 @@ type SyncState struct {
 	Journal     string // id of its journal
 	Floor       uint64 // finished orders up to this sequence may be missing
 	Highest     uint64 // sequence of the highest accepted order
-	Digest      string // digest of all finished orders
-	Complete    bool   // Orders contains all orders that the digest covers
+	Complete    bool   // Orders contains all orders that the agent's digest covers
 	Orders      []HeldOrder
 	AlertsReset uint64 // the agent reports drift from alerts up to this sequence again; 0: it cannot
 }
@@ -141,7 +140,6 @@ func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err 
 	syncRow.LastSequence = max(syncRow.LastSequence, s.Highest)
 	syncRow.Epoch = tx.Epoch()
 	syncRow.Journal = s.Journal
-	syncRow.Digest = s.Digest
 	return false, state.Put(tx, syncRow)
 }
 

@@ -266,12 +266,12 @@ func LastUseDue(r state.Reader, id string) bool {
 
 // NoteUse records that the API key or session with the given ID was used. It does nothing if neither exists, or if a
 // recent use is already recorded.
-func NoteUse(tx *state.Tx, id, address string) error {
+func NoteUse(tx *state.Tx, id string) error {
 	_, key := state.Get[model.ApplicationKeyRow](tx, id)
 	_, session := state.Get[model.SessionRow](tx, id)
 	if (!key && !session) || !LastUseDue(tx, id) {
 		return nil
 	}
 
-	return state.Put(tx, &model.LastUseRow{ID: id, Time: tx.Now(), Address: address})
+	return state.Put(tx, &model.LastUseRow{ID: id, Time: tx.Now()})
 }

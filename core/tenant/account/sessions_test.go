@@ -243,7 +243,7 @@ func TestLastUse(t *testing.T) {
 	})
 
 	use := func() uint64 {
-		w.do(func(tx *state.Tx) error { return account.NoteUse(tx, key.UUID, "192.0.2.1") })
+		w.do(func(tx *state.Tx) error { return account.NoteUse(tx, key.UUID) })
 		return w.db.Local().Index()
 	}
 
