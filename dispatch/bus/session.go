@@ -122,13 +122,10 @@ func (s *Session) CloseWithin(limit time.Duration) error {
 	return err
 }
 
-// call runs f on a new AMQP channel, because an AMQP error closes the channel and must not affect other users of the
-// session. If the broker does not respond in time, as happens when RabbitMQ has no quorum, call closes the whole
-// session. The AMQP library has no other way to cancel a request.
-func (s *Session) call(ctx context.Context, f func(ch *amqp.Channel) error) error {
-	ctx, cancel := context.WithTimeout(ctx, s.timeout)
-	defer cancel()
-
+// openChannel opens an AMQP channel and runs setup on it. If ctx ends first, as happens when RabbitMQ has no quorum, it
+// closes the whole session. The AMQP library has no other way to cancel a request.
+func (s *Session) openChannel(ctx context.Context, setup func(ch *amqp.Channel) error) error {
+	// These calls take no context, so make them in a goroutine that we can abandon.
 	result := make(chan error, 1)
 	go func() {
 		ch, err := s.conn.Channel()
@@ -137,26 +134,35 @@ func (s *Session) call(ctx context.Context, f func(ch *amqp.Channel) error) erro
 			return
 		}
 
-		if err := f(ch); err != nil {
-			if !ch.IsClosed() {
-				_ = ch.Close() // f's error is returned
-			}
-
-			result <- err
-			return
-		}
-
-		result <- ch.Close()
+		result <- setup(ch)
 	}()
 
 	select {
 	case err := <-result:
 		return err
 	case <-ctx.Done():
-		// Closing also waits for the broker, so do it in the background.
-		go func() { _ = s.Close() }()
+		go s.Close() // it also waits for the broker
 		return fmt.Errorf("no response from the broker: %w", ctx.Err())
 	}
+}
+
+// call runs f on a new AMQP channel, because an AMQP error closes the channel and must not affect other users of the
+// session. If the broker does not respond in time, call closes the whole session.
+func (s *Session) call(ctx context.Context, f func(ch *amqp.Channel) error) error {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+
+	return s.openChannel(ctx, func(ch *amqp.Channel) error {
+		if err := f(ch); err != nil {
+			if !ch.IsClosed() {
+				_ = ch.Close() // f's error is returned
+			}
+
+			return err
+		}
+
+		return ch.Close()
+	})
 }
 
 // publisher is a channel in confirm mode. Its loop collects returned messages. The broker returns a message
@@ -186,35 +192,17 @@ func (s *Session) publisher(ctx context.Context) (*publisher, error) {
 		return s.pub, nil
 	}
 
-	type opened struct {
-		ch  *amqp.Channel
-		err error
+	var opened *amqp.Channel
+	err := s.openChannel(ctx, func(ch *amqp.Channel) error {
+		opened = ch
+		return ch.Confirm(false)
+	})
+	if err != nil {
+		return nil, err
 	}
 
-	// These calls take no context, so make them in a goroutine that we can abandon.
-	result := make(chan opened, 1)
-	go func() {
-		ch, err := s.conn.Channel()
-		if err != nil {
-			result <- opened{nil, err}
-			return
-		}
-
-		result <- opened{ch, ch.Confirm(false)}
-	}()
-
-	select {
-	case o := <-result:
-		if o.err != nil {
-			return nil, o.err
-		}
-
-		s.pub = newPublisher(o.ch)
-		return s.pub, nil
-	case <-ctx.Done():
-		go func() { _ = s.Close() }()
-		return nil, fmt.Errorf("no response from the broker: %w", ctx.Err())
-	}
+	s.pub = newPublisher(opened)
+	return s.pub, nil
 }
 
 func newPublisher(ch *amqp.Channel) *publisher {
@@ -384,43 +372,28 @@ func (c *consumer) close() {
 // If ctx ends or the broker does not respond before the subscription is set up, Consume closes the whole session,
 // because the AMQP library cannot cancel a request.
 func (s *Session) Consume(ctx context.Context, queue string, prefetch int) (<-chan Delivery, error) {
-	type started struct {
-		ch   *amqp.Channel
-		from <-chan amqp.Delivery
-		err  error
-	}
+	setupCtx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
 
-	result := make(chan started, 1)
-	go func() {
-		var sub started
-		if sub.ch, sub.err = s.conn.Channel(); sub.err == nil {
-			if sub.err = sub.ch.Qos(prefetch, 0, false); sub.err == nil {
-				// The broker generates the consumer tag, and messages must be acknowledged explicitly.
-				sub.from, sub.err = sub.ch.Consume(queue, "", false, false, false, false, nil)
-			}
+	subscriber := &consumer{onHub: s.IsHub()}
+	var from <-chan amqp.Delivery
+	err := s.openChannel(setupCtx, func(ch *amqp.Channel) (err error) {
+		subscriber.ch = ch
+		if err := ch.Qos(prefetch, 0, false); err != nil {
+			return err
 		}
 
-		result <- sub
-	}()
-
-	timer := time.NewTimer(s.timeout)
-	defer timer.Stop()
-	select {
-	case sub := <-result:
-		if sub.err != nil {
-			return nil, fmt.Errorf("consume %s: %w", queue, sub.err)
-		}
-
-		deliveries := make(chan Delivery)
-		go forward(ctx, &consumer{ch: sub.ch, onHub: s.IsHub()}, sub.from, deliveries)
-		return deliveries, nil
-	case <-ctx.Done():
-		go func() { _ = s.Close() }()
-		return nil, fmt.Errorf("consume %s: %w", queue, ctx.Err())
-	case <-timer.C:
-		go func() { _ = s.Close() }()
-		return nil, fmt.Errorf("consume %s: no response from the broker in %s", queue, s.timeout)
+		// The broker generates the consumer tag, and messages must be acknowledged explicitly.
+		from, err = ch.Consume(queue, "", false, false, false, false, nil)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("consume %s: %w", queue, err)
 	}
+
+	deliveries := make(chan Delivery)
+	go forward(ctx, subscriber, from, deliveries)
+	return deliveries, nil
 }
 
 // forward converts the AMQP library's deliveries and passes them on, until ctx or the subscription ends. It then closes
