@@ -362,12 +362,7 @@ func (f *eventReader) send(docs []spec.Event) error {
 	f.c.extendConnection(2 * streamIdle)
 	var b strings.Builder
 	for _, e := range docs {
-		data, err := json.Marshal(e)
-		if err != nil {
-			return fmt.Errorf("write an event: %w", err)
-		}
-
-		fmt.Fprintf(&b, "id: %s\nevent: %s\ndata: %s\n\n", e.Cursor, e.Kind, data)
+		fmt.Fprintf(&b, "id: %s\nevent: %s\ndata: %s\n\n", e.Cursor, e.Kind, model.ToJSON(e))
 	}
 
 	fmt.Fprintf(&b, "id: %s\n: so far\n\n", f.cursor)

@@ -85,11 +85,7 @@ func parseLogQuery(c *call, r state.Reader) (logQuery, error) {
 
 	if text := c.query.Get("text"); text != "" {
 		// Records are searched in their stored JSON form, so escape the text the same way and drop the quotes.
-		b, err := json.Marshal(text)
-		if err != nil {
-			return q, model.Errorf(model.Invalid, "text: it must be UTF-8")
-		}
-
+		b := model.ToJSON(text)
 		q.text = bytes.ToLower(b[1 : len(b)-1])
 	}
 

@@ -20,6 +20,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster/pki"
 	"github.com/muster-hq/muster/cluster/storage"
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
 )
 
@@ -359,12 +360,7 @@ func (n *Node) exchangePeers(ctx context.Context, addr string) {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Attempt)
 	defer cancel()
 
-	text, err := json.Marshal(n.peers.list())
-	if err != nil {
-		return
-	}
-
-	out, err := n.rpc.call(ctx, addr, opPeers, text)
+	out, err := n.rpc.call(ctx, addr, opPeers, model.ToJSON(n.peers.list()))
 	if err != nil {
 		n.log.Debug("a node does not answer", "addr", addr, "error", err)
 		n.checkRemoved(err)

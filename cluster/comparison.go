@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/cluster/transport"
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -184,12 +185,7 @@ func (n *Node) requestComparison(ctx context.Context, id raft.ServerID, addr str
 	ctx, cancel := context.WithTimeout(ctx, comparisonTimeout)
 	defer cancel()
 
-	request, err := json.Marshal(comparisonRequest{To: id, Own: n.ownMark()})
-	if err != nil {
-		return comparison{}, err
-	}
-
-	response, err := n.rpc.call(ctx, addr, opCompare, request)
+	response, err := n.rpc.call(ctx, addr, opCompare, model.ToJSON(comparisonRequest{To: id, Own: n.ownMark()}))
 	if err != nil {
 		return comparison{}, err
 	}

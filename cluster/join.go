@@ -37,13 +37,8 @@ type token struct {
 	Addrs  []string `json:"addrs"`
 }
 
-func (t token) encode() (string, error) {
-	b, err := json.Marshal(t)
-	if err != nil {
-		return "", fmt.Errorf("encoding a join token: %w", err)
-	}
-
-	return tokenPrefix + base64.RawURLEncoding.EncodeToString(b), nil
+func (t token) encode() string {
+	return tokenPrefix + base64.RawURLEncoding.EncodeToString(model.ToJSON(t))
 }
 
 var errToken = model.Errorf(model.Invalid,

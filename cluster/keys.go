@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -265,11 +264,7 @@ func (n *Node) waitForKeys(ctx context.Context) bool {
 
 // fetchKeys asks the other members for keys until it has all of them.
 func (n *Node) fetchKeys(ctx context.Context, ids []string) error {
-	body, err := json.Marshal(ids)
-	if err != nil {
-		return fmt.Errorf("asking for keys: %w", err)
-	}
-
+	body := model.ToJSON(ids)
 	var errs []error
 	for _, m := range n.Members() {
 		if m.Name == n.cfg.Name {

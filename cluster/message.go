@@ -125,12 +125,7 @@ func encodeError(err error) []byte {
 		}
 	}
 
-	b, err := json.Marshal(w)
-	if err != nil {
-		return nil // is decoded as an unknown outcome
-	}
-
-	return b
+	return model.ToJSON(w)
 }
 
 // decodeError returns an error that wraps errNotDone or errUnknown.

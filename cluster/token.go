@@ -96,8 +96,7 @@ func (n *Node) NewJoinToken(ctx context.Context, opts TokenOptions) (string, Joi
 		t.Addrs = []string{n.self.Cluster}
 	}
 
-	text, err := t.encode()
-	return text, row.JoinToken, err
+	return t.encode(), row.JoinToken, nil
 }
 
 // JoinTokens returns the join tokens, newest first, including those that expired or were revoked in the last

@@ -330,20 +330,12 @@ func FuzzAnswers(f *testing.F) {
 }
 
 func FuzzJoin(f *testing.F) {
-	tok, err := token{ID: "a", Secret: []byte("s"), CA: pki.Fingerprint(nil)}.encode()
-	if err != nil {
-		f.Fatal(err)
-	}
-
+	tok := token{ID: "a", Secret: []byte("s"), CA: pki.Fingerprint(nil)}.encode()
 	f.Add(tok, []byte(`{"token":"a"}`), []byte(`[{"name":"a","cluster":"h:1"}]`))
 	f.Add(tokenPrefix, []byte("{}"), []byte("null"))
 	f.Fuzz(func(t *testing.T, text string, msg, hello []byte) {
 		if tk, err := decodeToken(text); err == nil {
-			again, err := tk.encode()
-			if err != nil {
-				t.Fatal(err)
-			}
-
+			again := tk.encode()
 			if _, err := decodeToken(again); err != nil {
 				t.Errorf("%q: %v", again, err)
 			}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -194,11 +193,7 @@ func (s *Sender) post(ctx context.Context, to model.ChannelTarget, n *notify.Mes
 		})
 	}
 
-	b, err := json.Marshal(body)
-	if err != nil {
-		return 0, fmt.Errorf("encode the message: %w", err)
-	}
-
+	b := model.ToJSON(body)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to.URL.String(), bytes.NewReader(b))
 	if err != nil {
 		return 0, errors.New("invalid address") // err would contain it

@@ -29,12 +29,7 @@ func jsonLen(s string) int {
 		return 0
 	}
 
-	b, err := json.Marshal(s)
-	if err != nil { // cannot fail
-		return len(s)
-	}
-
-	return len(b) - 2
+	return len(model.ToJSON(s)) - 2
 }
 
 // Truncate keeps the head and tail of a string so that it takes at most limit bytes of JSON, and says how much it

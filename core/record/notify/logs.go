@@ -3,7 +3,6 @@ package notify
 import (
 	"bytes"
 	"encoding/json"
-	"fmt"
 	"slices"
 	"time"
 
@@ -114,12 +113,7 @@ func lastRecord(r state.Reader, log string) (at time.Time) {
 // Log appends a line to a log other than the audit log. If the line concerns an environment or a host, pass its ID, so
 // that users who can see that object can also see the line.
 func Log(tx *state.Tx, log, envID, hostID, message string) error {
-	b, err := json.Marshal(model.LogRecord{Message: message, EnvID: envID, HostID: hostID})
-	if err != nil {
-		return fmt.Errorf("write a line of a log: %w", err)
-	}
-
-	return state.AppendLog(tx, log, b)
+	return state.AppendLog(tx, log, model.ToJSON(model.LogRecord{Message: message, EnvID: envID, HostID: hostID}))
 }
 
 // AskedBy returns ", asked by ACTOR" for log lines, or "" without an actor.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
@@ -245,12 +244,7 @@ func RecordAttempt(tx *state.Tx, m *Message, rec model.DeliveryRecord, jitter fl
 }
 
 func logAttempt(tx *state.Tx, orgID, hookID string, rec model.DeliveryRecord) error {
-	b, err := json.Marshal(rec)
-	if err != nil {
-		return fmt.Errorf("write an attempt to deliver: %w", err)
-	}
-
-	return state.AppendLog(tx, model.DeliveryLogOf(orgID, hookID), b)
+	return state.AppendLog(tx, model.DeliveryLogOf(orgID, hookID), model.ToJSON(rec))
 }
 
 // recordFailure marks a webhook or channel as failing, and disables it once it has been failing for disableAfter. It

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // clusterCommand declares "muster cluster", whose subcommands manage the Raft cluster of server nodes.
@@ -367,16 +368,6 @@ func printStatus(s *session, doc json.RawMessage, st spec.ClusterStatus) error {
 		_, _ = fmt.Fprintln(s.out.W)
 	}
 
-	var members []json.RawMessage
-	for _, m := range st.Members {
-		member, err := memberRow(m)
-		if err != nil {
-			return err
-		}
-
-		members = append(members, member)
-	}
-
 	cols := output.Columns("NAME", "name", "STATE", "state", "VOTER", "voter", "HEALTHY", "healthy", "ADDRESS",
 		"address", "LAG", "lag", "DISK FREE", "disk")
 	if s.out.Format == output.Wide {
@@ -386,11 +377,11 @@ func printStatus(s *session, doc json.RawMessage, st spec.ClusterStatus) error {
 				"BUS", "bus", "VERSION", "version")...)
 	}
 
-	return s.printList(members, append(cols, output.Columns("PROBLEM", "problem")...))
+	return s.printList(slicesx.Map(st.Members, memberRow), append(cols, output.Columns("PROBLEM", "problem")...))
 }
 
 // memberRow returns a cluster member as JSON, with its snapshot age and free disk space formatted for a table.
-func memberRow(m spec.ClusterMember) (json.RawMessage, error) {
+func memberRow(m spec.ClusterMember) json.RawMessage {
 	text := struct {
 		spec.ClusterMember
 		Snapshot string `json:"snapshot"`
@@ -406,5 +397,5 @@ func memberRow(m spec.ClusterMember) (json.RawMessage, error) {
 		text.Disk = fmt.Sprintf("%.1f GiB (%d %%)", float64(m.DiskFree)/(1<<30), m.DiskFree*100/m.DiskTotal)
 	}
 
-	return json.Marshal(text)
+	return model.ToJSON(text)
 }

@@ -247,7 +247,7 @@ func printState(s *session, dataDir *cluster.DataDir, view *state.View, path []s
 // printContents prints the Raft position of a stopped node's state (index, term, and the epoch, which counts restores),
 // followed by the size of each table.
 func printContents(s *session, view *state.View, sizes map[string]state.TableSize) error {
-	doc, err := json.Marshal(map[string]any{
+	doc := model.ToJSON(map[string]any{
 		"index":  view.Index(),
 		"term":   view.Term(),
 		"epoch":  view.Epoch(),
@@ -255,9 +255,6 @@ func printContents(s *session, view *state.View, sizes map[string]state.TableSiz
 		"schema": state.SchemaOf(view),
 		"tables": sizes,
 	})
-	if err != nil {
-		return fmt.Errorf("printing: %w", err)
-	}
 
 	if s.out.IsDocument() {
 		return s.out.PrintDocument(doc)
@@ -279,8 +276,9 @@ func printContents(s *session, view *state.View, sizes map[string]state.TableSiz
 // secret tables and fields are masked.
 func maskedRow(f *cluster.DataDir, r state.RawRow) []byte {
 	if seal.Sealed(r.Value) {
-		if doc, ok := sealedValue(r.Value); ok {
-			return doc
+		// In some tables, a value may be any bytes and only look encrypted.
+		if h, err := seal.ParseHead(r.Value); err == nil {
+			return model.ToJSON(map[string]any{"sealed": map[string]string{"for": h.Domain, "key": h.KeyID}})
 		}
 	}
 
@@ -293,17 +291,6 @@ func maskedRow(f *cluster.DataDir, r state.RawRow) []byte {
 	}
 
 	return maskedFields(r.Value)
-}
-
-// sealedValue describes an encrypted value by its key.
-func sealedValue(value []byte) ([]byte, bool) {
-	h, err := seal.ParseHead(value)
-	if err != nil {
-		return nil, false // a table whose values may be any bytes
-	}
-
-	doc, err := json.Marshal(map[string]any{"sealed": map[string]string{"for": h.Domain, "key": h.KeyID}})
-	return doc, err == nil
 }
 
 // maskedFields returns a JSON value with its secret fields masked, at any depth. It goes by names, because another

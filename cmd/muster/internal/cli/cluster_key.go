@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -13,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/pki"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
 )
 
@@ -260,10 +260,6 @@ func importKeys(s *session) error {
 
 // printKeys prints the name of the key file and the IDs of its keys, with an additional column called name.
 func printKeys(s *session, ring *seal.Keyring, name string, more any) error {
-	doc, err := json.Marshal(map[string]any{"file": s.args[0], "keys": ring.IDs(), name: more})
-	if err != nil {
-		return fmt.Errorf("printing: %w", err)
-	}
-
+	doc := model.ToJSON(map[string]any{"file": s.args[0], "keys": ring.IDs(), name: more})
 	return s.out.PrintOne(doc, output.Columns("FILE", "file", "KEYS", "keys", strings.ToUpper(name), name))
 }

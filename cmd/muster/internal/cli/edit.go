@@ -200,13 +200,8 @@ func (n noun) editable(doc json.RawMessage) ([]byte, error) {
 		return applicationYAML(doc)
 	}
 
-	b, err := json.Marshal(o)
-	if err != nil {
-		return nil, fmt.Errorf("writing the document: %w", err)
-	}
-
 	var out bytes.Buffer
-	err = output.Printer{W: &out, Format: "yaml"}.PrintDocument(b)
+	err = output.Printer{W: &out, Format: "yaml"}.PrintValue(o)
 	return out.Bytes(), err
 }
 

@@ -92,15 +92,7 @@ func printEvents(s *session) error {
 		}
 
 		after = page.Cursor
-		for _, event := range page.Items {
-			doc, err := json.Marshal(event)
-			if err != nil {
-				return fmt.Errorf("printing an event: %w", err)
-			}
-
-			all = append(all, doc)
-		}
-
+		all = append(all, output.Documents(page.Items)...)
 		if page.Count == 0 {
 			return printEventList(s, all)
 		}
@@ -141,14 +133,9 @@ func followEvents(s *session, after string) error {
 
 // printFollowedEvent prints one event for --follow: as a line of JSON, as a row, or for -o name as its cursor.
 func printFollowedEvent(s *session, e spec.Event) error {
-	doc, err := json.Marshal(e)
-	if err != nil {
-		return fmt.Errorf("printing an event: %w", err)
-	}
-
 	line := e.Cursor
 	if s.out.Format == "json" {
-		line = string(doc)
+		line = string(model.ToJSON(e))
 	} else if s.out.IsTabular() {
 		line = output.OneLine(fmt.Sprintf("%s  %-12s  %-16s  %s  %s  %s",
 			output.ReadableTime(e.Time), e.Organization, e.Kind, shortPath(e.Path), e.Actor, e.Waiting))
@@ -157,7 +144,7 @@ func printFollowedEvent(s *session, e spec.Event) error {
 		}
 	}
 
-	_, err = fmt.Fprintln(s.out.W, line)
+	_, err := fmt.Fprintln(s.out.W, line)
 	return err
 }
 

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -261,12 +260,7 @@ func image(s *session, op *client.Op) error {
 	}
 
 	for _, p := range settings {
-		value, err := json.Marshal(p.Value)
-		if err != nil {
-			return fmt.Errorf("--setting %s: %w", p.Key, err)
-		}
-
-		img.Settings = append(img.Settings, model.Setting{Key: p.Key, Value: value})
+		img.Settings = append(img.Settings, model.Setting{Key: p.Key, Value: model.ToJSON(p.Value)})
 	}
 
 	op.Body = img

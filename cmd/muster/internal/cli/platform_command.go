@@ -127,12 +127,7 @@ func printPlatformObjects(s *session, objects []model.PlatformObject) error {
 			o.Name = withoutMiddle(o.Name)
 		}
 
-		row, err := json.Marshal(o)
-		if err != nil {
-			return err
-		}
-
-		rows = append(rows, row)
+		rows = append(rows, model.ToJSON(o))
 	}
 
 	if i := slices.IndexFunc(objects, func(o model.PlatformObject) bool { return o.Boot != nil }); i >= 0 {

@@ -89,12 +89,7 @@ func (d *agentRelay) handleQuery(ctx context.Context, question []byte) ([]byte, 
 
 // askLeader sends a question to the leader's duties, and decodes their answer.
 func askLeader[Answer any](ctx context.Context, n *cluster.Node, question any) (answer Answer, err error) {
-	request, err := json.Marshal(question)
-	if err != nil {
-		return answer, err
-	}
-
-	response, err := n.QueryLeader(ctx, request)
+	response, err := n.QueryLeader(ctx, model.ToJSON(question))
 	if err != nil {
 		return answer, err
 	}

@@ -85,9 +85,8 @@ func (b bootNetwork) Report(ctx context.Context, organization string) (provision
 func (b bootNetwork) announce(ctx context.Context, organization string, own netip.AddrPort) {
 	for range sleep.Every(ctx, bootReportInterval) {
 		report := provision.BootReport{Services: []netip.AddrPort{own}, Unknown: b.lists.report(organization).Unknown}
-		if question, err := json.Marshal(bootQuestion{Organization: organization, Give: &report}); err == nil {
-			_, _ = b.n.QueryLeader(ctx, question) // the next report has all again
-		}
+		question := bootQuestion{Organization: organization, Give: &report}
+		_, _ = b.n.QueryLeader(ctx, model.ToJSON(question)) // the next report has all again
 	}
 }
 

@@ -46,11 +46,7 @@ func (q pendingQuestion) page(all []enrollment.Candidate) ([]byte, error) {
 			break
 		}
 
-		data, err := json.Marshal(c)
-		if err != nil {
-			return nil, err
-		}
-
+		data := model.ToJSON(c)
 		page.Machines = append(page.Machines, data)
 		size += len(data)
 	}
