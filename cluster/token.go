@@ -7,7 +7,6 @@ import (
 	"crypto/sha256"
 	"crypto/subtle"
 	"encoding/hex"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -57,10 +56,7 @@ func (n *Node) NewJoinToken(ctx context.Context, opts TokenOptions) (string, Joi
 	}
 
 	raw := make([]byte, 8+32)
-	if _, err := rand.Read(raw); err != nil {
-		return "", JoinToken{}, fmt.Errorf("creating a join token: %w", err)
-	}
-
+	_, _ = rand.Read(raw) // never fails
 	t := token{ID: hex.EncodeToString(raw[:8]), Secret: raw[8:]}
 	digest := sha256.Sum256(t.Secret)
 	var row joinToken

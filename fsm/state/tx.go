@@ -3,7 +3,6 @@ package state
 import (
 	"cmp"
 	"crypto/rand"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -247,10 +246,7 @@ func (tx *Tx) assemble() (*Commit, error) {
 
 	// The paths in events are optional, and get only the space that is left.
 	fitPaths(c.Events, limit-size)
-	if _, err := rand.Read(c.ID[:]); err != nil {
-		return nil, fmt.Errorf("create the ID of a commit: %w", err)
-	}
-
+	_, _ = rand.Read(c.ID[:]) // never fails
 	return c, nil
 }
 

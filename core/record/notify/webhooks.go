@@ -1,6 +1,7 @@
 package notify
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
@@ -49,22 +50,15 @@ func PrepareWebhook(tx *state.Tx, w *model.WebhookRow) error {
 		w.Since = tx.Index()
 	}
 
-	return ensureSecret(w)
+	w.Document.SigningSecret = cmp.Or(w.Document.SigningSecret, newSigningSecret())
+	return nil
 }
 
-// ensureSecret sets the signing secret of a webhook that has none.
-func ensureSecret(w *model.WebhookRow) error {
-	if w.Document.SigningSecret != "" {
-		return nil
-	}
-
+// newSigningSecret returns a random secret for signing a webhook's messages.
+func newSigningSecret() string {
 	var key [32]byte
-	if _, err := rand.Read(key[:]); err != nil {
-		return fmt.Errorf("make a signing secret: %w", err)
-	}
-
-	w.Document.SigningSecret = model.SigningPrefix + base64.StdEncoding.EncodeToString(key[:])
-	return nil
+	_, _ = rand.Read(key[:]) // never fails
+	return model.SigningPrefix + base64.StdEncoding.EncodeToString(key[:])
 }
 
 // webhookNamed returns an organization's webhook by name, or a NotFound error.
@@ -88,10 +82,7 @@ func StartRun(tx *state.Tx, orgID, name string) (row *model.WebhookRow, id strin
 
 	row, _ = state.Edit[model.WebhookRow](tx, found.ID)
 	if row.Document.SigningSecret == "" {
-		if err := ensureSecret(row); err != nil {
-			return nil, "", err
-		}
-
+		row.Document.SigningSecret = newSigningSecret()
 		row.Version++
 		if err := state.Put(tx, row); err != nil {
 			return nil, "", err
@@ -99,10 +90,7 @@ func StartRun(tx *state.Tx, orgID, name string) (row *model.WebhookRow, id strin
 	}
 
 	var raw [16]byte
-	if _, err := rand.Read(raw[:]); err != nil {
-		return nil, "", fmt.Errorf("make the id of a run: %w", err)
-	}
-
+	_, _ = rand.Read(raw[:]) // never fails
 	return row, "msg_" + hex.EncodeToString(raw[:]), nil
 }
 

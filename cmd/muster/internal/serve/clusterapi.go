@@ -493,10 +493,7 @@ func (e enrollTokens) CreateEnrollToken(
 
 	// The random bytes are the private key's seed, followed by the token's ID.
 	var raw [ed25519.SeedSize + 8]byte
-	if _, err := rand.Read(raw[:]); err != nil {
-		return "", "", err
-	}
-
+	_, _ = rand.Read(raw[:]) // never fails
 	token := wire.EnrollToken{
 		ID:           hex.EncodeToString(raw[ed25519.SeedSize:]),
 		Seed:         raw[:ed25519.SeedSize],
