@@ -107,13 +107,12 @@ func (n *Node) watchLeadership(ctx context.Context) {
 	stop := func() {}
 	defer func() { stop() }()
 
-	tick := time.NewTicker(healthInterval)
-	defer tick.Stop()
+	ticks := time.Tick(healthInterval)
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-ticks:
 			// Raft reports a lost leadership from its main goroutine, which may hang in a write to the disk. The duties must
 			// stop anyway, or they would keep taking the agents' messages away from the new leader.
 			if n.IsLeader() && n.raft.State() != raft.Leader {

@@ -73,8 +73,7 @@ func (n *Node) watchLeader(ctx context.Context) {
 	n.raft.RegisterObserver(watch)
 	defer n.raft.DeregisterObserver(watch)
 
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
+	ticks := time.Tick(100 * time.Millisecond)
 	for {
 		// Only the side effects matter: it cancels requests to an old leader, and counts elections.
 		_, _, _ = n.currentLeader()
@@ -82,7 +81,7 @@ func (n *Node) watchLeader(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-changes:
-		case <-tick.C:
+		case <-ticks:
 		}
 	}
 }

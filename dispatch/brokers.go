@@ -146,8 +146,7 @@ const probeKey = "probe"
 // immediately and then every ProbeInterval, because RabbitMQ only tells publishers that it is blocked. At most one test
 // message is in flight, and an interval without a confirm counts as a failure. probe returns when ctx ends.
 func (d *Dispatcher) probe(ctx context.Context, l *link) error {
-	ticker := time.NewTicker(d.cfg.ProbeInterval)
-	defer ticker.Stop()
+	ticks := time.Tick(d.cfg.ProbeInterval)
 	var inFlight chan error // result of the message that was published last; nil once it is known
 	for {
 		if inFlight == nil {
@@ -173,10 +172,10 @@ func (d *Dispatcher) probe(ctx context.Context, l *link) error {
 			select {
 			case <-ctx.Done():
 				return ctx.Err()
-			case <-ticker.C:
+			case <-ticks:
 				inFlight = nil
 			}
-		case <-ticker.C:
+		case <-ticks:
 			d.reportProbe(ctx, l, false)
 		}
 	}

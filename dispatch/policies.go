@@ -167,13 +167,12 @@ func (ps *policies) rebuildChanged(builder policyBuilder) map[string]policy {
 func (d *Dispatcher) runPolicies(ctx context.Context) error {
 	var sending errgroup.Group
 	sending.SetLimit(maxPublishing)
-	ticker := time.NewTicker(policyInterval)
-	defer ticker.Stop()
+	ticks := time.Tick(policyInterval)
 	for {
 		select {
 		case <-ctx.Done():
 			return sending.Wait()
-		case <-ticker.C:
+		case <-ticks:
 		}
 
 		// Take the heartbeats before the view, so that a policy is never older than the heartbeat it responds to.

@@ -305,14 +305,13 @@ func (p *presence) returnTransitions(ts []agents.Transition, done []func()) {
 // runPresence commits changes in the agents' presence as they are queued, and checks for silent agents twice per
 // heartbeat interval. It also reports the agents that exceed their message limits. It returns when ctx ends.
 func (d *Dispatcher) runPresence(ctx context.Context) error {
-	ticker := time.NewTicker(d.cfg.Heartbeat / 2)
-	defer ticker.Stop()
+	ticks := time.Tick(d.cfg.Heartbeat / 2)
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-d.presence.wake:
-		case now := <-ticker.C:
+		case now := <-ticks:
 			// While no broker works, no heartbeat can arrive, so silence says nothing about the agents.
 			if agents.Bus(d.cfg.Store.Local()).Down {
 				d.presence.restart(now)

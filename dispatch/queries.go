@@ -175,16 +175,12 @@ func (d *Dispatcher) awaitAnswer(
 			}
 		})
 
-		timer := time.NewTimer(wait)
 		select {
 		case a := <-q.answer:
-			timer.Stop()
 			return a, nil
 		case <-d.queries.stopped:
-			timer.Stop()
 			return wire.Answer{}, ErrStopped
 		case <-ctx.Done():
-			timer.Stop()
 			return wire.Answer{}, &model.Error{
 				Code:       model.Unavailable,
 				Err:        ctx.Err(),
@@ -192,7 +188,7 @@ func (d *Dispatcher) awaitAnswer(
 				Messages: []string{
 					"the agent of the host did not answer in time: check that the machine is reachable, and try again"},
 			}
-		case <-timer.C:
+		case <-time.After(wait):
 		}
 
 		if a, err := d.reachableAgent(d.cfg.Store.Local(), hostID); err != nil {

@@ -219,8 +219,7 @@ func (v *Inventory) watch(ctx context.Context) {
 	announced := map[string]string{}
 	announce := func(command string) (ok bool) { return v.announce(ctx, announced, command) }
 
-	ticker := time.NewTicker(pollInterval)
-	defer ticker.Stop()
+	ticks := time.Tick(pollInterval)
 
 	var factsRead time.Time
 	packagesStamp := ""
@@ -260,7 +259,7 @@ func (v *Inventory) watch(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-ticker.C:
+		case <-ticks:
 		case <-v.refresh:
 		}
 	}

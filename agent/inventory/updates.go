@@ -55,8 +55,7 @@ const oldCodeInterval = 5 * time.Minute
 // The sources change only along with the packages, the package index or the stale services, and "updates" shows the
 // last two. So an idle agent never reads them. The exception is an observed machine, whose "updates" show nothing.
 func (v *Inventory) watchUpdates(ctx context.Context) {
-	ticker := time.NewTicker(pollInterval)
-	defer ticker.Stop()
+	ticks := time.Tick(pollInterval)
 
 	announced := map[string]string{}
 	sourcesStamp := ""
@@ -77,7 +76,7 @@ func (v *Inventory) watchUpdates(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-ticker.C:
+		case <-ticks:
 		case <-v.refreshUpdates:
 		}
 	}

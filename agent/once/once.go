@@ -200,13 +200,12 @@ func (r *Runner) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 
-	clean := time.NewTicker(time.Hour)
-	defer clean.Stop()
+	clean := time.Tick(time.Hour)
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-clean.C:
+		case <-clean:
 			r.outcomes.deleteOld()
 		case t := <-r.waiting:
 			r.slots <- struct{}{} // cannot block forever, because all running work and any drain end with ctx

@@ -105,12 +105,10 @@ func (l *Log) WaitBeyond(index uint64, timeout time.Duration) bool {
 
 	moved := e.changed
 	e.mu.Unlock()
-	late := time.NewTimer(timeout)
-	defer late.Stop()
 	select {
 	case <-moved:
 		return true
-	case <-late.C:
+	case <-time.After(timeout):
 		return false
 	}
 }

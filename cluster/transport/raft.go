@@ -335,15 +335,14 @@ func (t *RaftTransport) heartbeatsOf(id raft.ServerID) uint64 {
 // waitForPeer blocks until the peer's heartbeat count differs from before, this node stops leading in term, the node
 // stops, or late fires. late may be nil.
 func (t *RaftTransport) waitForPeer(id raft.ServerID, term, before uint64, late <-chan time.Time) {
-	tick := time.NewTicker(retryCheck)
-	defer tick.Stop()
+	ticks := time.Tick(retryCheck)
 	for t.isLeader(term) && t.heartbeatsOf(id) == before {
 		select {
 		case <-t.opt.Done:
 			return
 		case <-late:
 			return
-		case <-tick.C:
+		case <-ticks:
 		}
 	}
 }

@@ -191,11 +191,9 @@ func (c *conn) waitFor(allowance *limits.Rates, n int, limit string) {
 		}
 
 		c.hub.report(c, limit)
-		timer := time.NewTimer(wait)
 		select {
-		case <-timer.C:
+		case <-time.After(wait):
 		case <-c.ended:
-			timer.Stop()
 			return
 		}
 	}

@@ -90,11 +90,8 @@ func (p *pacer) step(ctx context.Context) error {
 	}
 
 	p.index = index
-	pause := time.NewTimer(min(2*time.Since(p.start), 20*time.Millisecond))
-	defer pause.Stop()
-
 	select {
-	case <-pause.C:
+	case <-time.After(min(2*time.Since(p.start), 20*time.Millisecond)):
 	case <-ctx.Done():
 		return fmt.Errorf("pause for other commits: %w", ctx.Err())
 	}

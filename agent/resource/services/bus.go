@@ -150,8 +150,7 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 // waitForJob waits for a job's JobRemoved signal and returns the result, such as "done". It also polls the job, in case
 // the signal is lost. If the job is gone without a signal, the result is "".
 func (b *bus) waitForJob(ctx context.Context, job dbus.ObjectPath, name string) (string, error) {
-	poll := time.NewTicker(jobPoll)
-	defer poll.Stop()
+	poll := time.Tick(jobPoll)
 
 	start := time.Now()
 	for {
@@ -166,7 +165,7 @@ func (b *bus) waitForJob(ctx context.Context, job dbus.ObjectPath, name string) 
 			if result, finished := jobResult(signal, job); finished {
 				return result, nil
 			}
-		case <-poll.C:
+		case <-poll:
 			// The result may be among the queued signals, so read those before giving up on it.
 			if gone, err := b.jobGone(ctx, job); err != nil || (gone && len(b.ch) == 0) {
 				return "", err

@@ -245,8 +245,7 @@ func (c *Conn) send() {
 // process does not count against the peer.
 func (c *Conn) watch(timeout time.Duration) {
 	silentPings := int32(timeout / pingInterval)
-	ticker := time.NewTicker(pingInterval)
-	defer ticker.Stop()
+	ticks := time.Tick(pingInterval)
 	var giveUp <-chan time.Time
 	for closed := c.closed; ; {
 		select {
@@ -257,7 +256,7 @@ func (c *Conn) watch(timeout time.Duration) {
 			giveUp = time.After(linger)
 		case <-giveUp:
 			c.end(errors.New("the peer did not read the last data"))
-		case <-ticker.C:
+		case <-ticks:
 			if n := c.silence.Load(); n >= 0 && c.silence.CompareAndSwap(n, n+1) && n+1 >= silentPings {
 				c.end(fmt.Errorf("the peer was silent for %s", timeout))
 			}

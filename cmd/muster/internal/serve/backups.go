@@ -109,8 +109,7 @@ func (b *backups) run(ctx context.Context) {
 	timer := time.NewTimer(min(wait, b.interval))
 	defer timer.Stop()
 
-	reclaim := time.NewTicker(reclaimInterval)
-	defer reclaim.Stop()
+	reclaim := time.Tick(reclaimInterval)
 	for {
 		select {
 		case <-ctx.Done():
@@ -122,7 +121,7 @@ func (b *backups) run(ctx context.Context) {
 			}
 
 			timer.Reset(next)
-		case <-reclaim.C:
+		case <-reclaim:
 			if err := b.reclaim(ctx); err != nil && ctx.Err() == nil {
 				b.log.Warn("checkpoints with deleted data could not be replaced", "directory", b.dir, "error", err)
 			}
