@@ -6,6 +6,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -173,7 +174,7 @@ func Open(o Options) (*Agent, error) {
 	}
 
 	a := &Agent{
-		log:         o.Log,
+		log:         cmp.Or(o.Log, slog.New(slog.DiscardHandler)),
 		identity:    o.Identity,
 		access:      o.Access,
 		version:     o.Version,
@@ -201,9 +202,6 @@ func Open(o Options) (*Agent, error) {
 	a.causes = o.Causes
 	a.lastActive = lastActive(o.State) // read before the journal is opened and written again
 	a.untrusted = o.Untrusted
-	if a.log == nil {
-		a.log = slog.New(slog.DiscardHandler)
-	}
 
 	if a.interval <= 0 {
 		a.interval = DefaultCheckInterval

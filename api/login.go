@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"strings"
@@ -57,10 +58,7 @@ func (s *Server) cookieName(name string) string {
 // setCookie sets a cookie for this host that scripts cannot read and that other sites' pages cannot send. A life of 0
 // deletes it.
 func (c *call) setCookie(name, value string, life time.Duration) {
-	seconds := int(life / time.Second)
-	if seconds == 0 {
-		seconds = -1
-	}
+	seconds := cmp.Or(int(life/time.Second), -1)
 
 	http.SetCookie(c.writer, &http.Cookie{
 		Name:     c.srv.cookieName(name),

@@ -201,9 +201,7 @@ func (c Config) withDefaults() (Config, error) {
 		return c, fmt.Errorf("%q is not a store of the raft log: choose %s or %s", c.RaftStore, storage.Bolt, storage.WAL)
 	}
 
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
-	}
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 
 	c.Timing = c.Timing.withDefaults()
 	c.Autopilot = c.Autopilot.withDefaults()
@@ -218,9 +216,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.Disk.Space = storage.DiskSpace
 	}
 
-	if c.Transport.Log == nil {
-		c.Transport.Log = c.Log
-	}
+	c.Transport.Log = cmp.Or(c.Transport.Log, c.Log)
 
 	return c, nil
 }

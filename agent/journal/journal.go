@@ -65,9 +65,7 @@ type Journal struct {
 // leaves it, is logged and removed. Any other damage is an error that wraps ErrCorrupt.
 func Open(dir string, o Options) (*Journal, error) {
 	j := &Journal{log: o.Log, disk: o.Disk, dir: dir, compactAt: o.CompactAt, contents: newContents()}
-	if j.log == nil {
-		j.log = slog.New(slog.DiscardHandler)
-	}
+	j.log = cmp.Or(j.log, slog.New(slog.DiscardHandler))
 
 	if j.disk == nil {
 		j.disk = OS{}

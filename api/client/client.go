@@ -14,6 +14,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -550,9 +551,7 @@ func (c *Client) authorize(req *http.Request, code string) {
 		req.SetBasicAuth(c.cfg.User, c.cfg.Password)
 	}
 
-	if code == "" {
-		code = c.cfg.Code
-	}
+	code = cmp.Or(code, c.cfg.Code)
 
 	if code != "" {
 		req.Header.Set(spec.HeaderTOTP, code)
@@ -577,9 +576,7 @@ func decodeError(resp *http.Response, b []byte) error {
 
 	e.Messages = p.Error
 	e.Paths = p.Paths
-	if p.Code != "" {
-		e.Code = p.Code
-	}
+	e.Code = cmp.Or(p.Code, e.Code)
 
 	return e
 }

@@ -75,9 +75,7 @@ func Start(cfg Config) (*Gossip, error) {
 		return nil, fmt.Errorf("addresses are too long for gossip: %d bytes of at most %d", len(meta), memberlist.MetaMaxSize)
 	}
 
-	if cfg.Log == nil {
-		cfg.Log = slog.New(slog.DiscardHandler)
-	}
+	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 
 	if cfg.Changed == nil {
 		cfg.Changed = func() {}

@@ -83,9 +83,7 @@ func (o Options) withDefaults() Options {
 		}
 	}
 
-	if o.Log == nil {
-		o.Log = slog.New(slog.DiscardHandler)
-	}
+	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 
 	return o
 }

@@ -413,9 +413,7 @@ func serviceStatus(connected bool, id agent.Identity) string {
 // enrollOptions reads the token file and returns how to enroll the machine with it.
 func (f *runFlags) enrollOptions(log *slog.Logger) (agent.EnrollOptions, error) {
 	o := agent.EnrollOptions{Log: log, URLs: f.urls, Proxy: f.proxy, Name: f.name, Facts: agent.Facts(f.root)}
-	if o.Name == "" {
-		o.Name = o.Facts["hostname"]
-	}
+	o.Name = cmp.Or(o.Name, o.Facts["hostname"])
 
 	if f.simulate {
 		o.Facts["simulated"] = f.root

@@ -1,6 +1,7 @@
 package site
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -126,9 +127,7 @@ func withoutIncludes(trees []any) []any {
 // added or removed or changed its type or mode, and for each changed file content. server is nil if the server does not
 // have the tree.
 func diffTree(name string, server, local *filetree.Tree) (out []Field) {
-	if server == nil {
-		server = &filetree.Tree{}
-	}
+	server = cmp.Or(server, &filetree.Tree{})
 
 	// pairs maps each path to the server's entry and the local one. A missing entry is the zero value.
 	pairs := map[string][2]model.TreeEntry{}

@@ -81,10 +81,7 @@ func New(cfg Config) (*Conn, error) {
 		return nil, errors.New("bus: no URL is set; use one like amqps://host:5671")
 	}
 
-	c := &Conn{cfg: cfg, log: cfg.Log}
-	if c.log == nil {
-		c.log = slog.New(slog.DiscardHandler)
-	}
+	c := &Conn{cfg: cfg, log: cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))}
 
 	for _, raw := range cfg.URLs {
 		e, err := parseEndpoint(raw)
@@ -152,14 +149,10 @@ func parseEndpoint(raw string) (endpoint, error) {
 	port := u.Port()
 	switch u.Scheme {
 	case "amqp":
-		if port == "" {
-			port = "5672"
-		}
+		port = cmp.Or(port, "5672")
 	case "amqps":
 		e.secure = true
-		if port == "" {
-			port = "5671"
-		}
+		port = cmp.Or(port, "5671")
 	default:
 		return endpoint{}, fmt.Errorf("bus: URL %s: the scheme must be amqp or amqps", u.Redacted())
 	}
@@ -393,9 +386,7 @@ func (c *Conn) startTLS(ctx context.Context, conn net.Conn, e endpoint) (net.Con
 		cfg = c.cfg.TLS.Clone()
 	}
 
-	if cfg.ServerName == "" {
-		cfg.ServerName = e.host
-	}
+	cfg.ServerName = cmp.Or(cfg.ServerName, e.host)
 
 	cfg.NextProtos = append([]string{Protocol}, cfg.NextProtos...)
 	t := tls.Client(conn, cfg)

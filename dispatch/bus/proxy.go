@@ -63,9 +63,7 @@ func proxyDialer(setting string, env httpproxy.Config) (dialFunc, error) {
 func proxyEnvironment() httpproxy.Config {
 	env := *httpproxy.FromEnvironment()
 	for _, name := range []string{"ALL_PROXY", "all_proxy"} {
-		if env.HTTPSProxy == "" {
-			env.HTTPSProxy = os.Getenv(name)
-		}
+		env.HTTPSProxy = cmp.Or(env.HTTPSProxy, os.Getenv(name))
 	}
 
 	return env

@@ -64,9 +64,7 @@ type Config struct {
 }
 
 func (c *Config) defaults() {
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
-	}
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 
 	if c.TurnAway == nil {
 		c.TurnAway = func() bool { return false }

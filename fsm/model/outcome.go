@@ -1,6 +1,9 @@
 package model
 
-import "strings"
+import (
+	"cmp"
+	"strings"
+)
 
 // The letters of Change.Outcomes.
 const (
@@ -129,9 +132,7 @@ func (c *Change) ApplyResults() {
 			t.Output = r.Output
 			t.Resolved = r.Resolved
 			t.Reported = r.Reported
-			if r.Error != "" {
-				t.Error = r.Error
-			}
+			t.Error = cmp.Or(r.Error, t.Error)
 		}
 	}
 }

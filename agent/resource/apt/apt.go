@@ -2,6 +2,7 @@
 package apt
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -108,9 +109,5 @@ func ErrorText(r sys.Result) string {
 	}
 
 	messages = append(unmet[:min(len(unmet), maxLines)], messages[max(0, len(messages)-maxLines):]...)
-	if text := strings.Join(messages, "; "); text != "" {
-		return text
-	}
-
-	return fmt.Sprintf("status %d without output", r.ExitCode)
+	return cmp.Or(strings.Join(messages, "; "), fmt.Sprintf("status %d without output", r.ExitCode))
 }

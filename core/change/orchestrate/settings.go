@@ -2,6 +2,7 @@ package orchestrate
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"strings"
 	"sync"
@@ -182,9 +183,7 @@ func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.S
 // would be lost. API responses contain both, however, and clients send those back. So it accepts a document in which
 // one of the two is unchanged, and a copy of another setting or version.
 func checkValueBesideSource(doc *model.Setting, old *model.SettingRow) error {
-	if old == nil {
-		old = &model.SettingRow{}
-	}
+	old = cmp.Or(old, &model.SettingRow{})
 
 	isCopy := doc.Version != 0 && (doc.Version != old.Version || (doc.UUID != "" && doc.UUID != old.ID))
 	switch {

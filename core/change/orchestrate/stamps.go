@@ -1,6 +1,8 @@
 package orchestrate
 
 import (
+	"cmp"
+
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -14,9 +16,7 @@ import (
 // stampOfSetting returns the stamp for a setting that a request writes. doc must still have the masks that the client
 // has sent. old is the row that it replaces, or nil.
 func stampOfSetting(tx *state.Tx, owner model.Owner, doc *model.Setting, old *model.SettingRow) string {
-	if old == nil {
-		old = &model.SettingRow{}
-	}
+	old = cmp.Or(old, &model.SettingRow{})
 
 	sealsNewValue := doc.Sealed != "" && doc.Sealed != old.Sealed && resolve.IsHiddenFromAuthor(tx, owner)
 	if sealsNewValue || resolve.HiddenSecrecy(tx, owner, doc.Key, doc.Schema).IsUnmasked(doc.Value) {

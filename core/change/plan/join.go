@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -61,9 +62,7 @@ func (d *Draft) append(other Draft, keep func(*model.Task) bool) {
 	d.Secrets = model.AddOwners(d.Secrets, other.Secrets)
 	d.Warnings = model.Union(d.Warnings, other.Warnings)
 	d.Installs = model.Union(d.Installs, other.Installs)
-	if other.Retries != "" {
-		d.Retries = other.Retries
-	}
+	d.Retries = cmp.Or(other.Retries, d.Retries)
 }
 
 // GuardsFirst returns the draft with its guards moved to the front, so that they can stop it before anything changes.

@@ -2,6 +2,7 @@ package revision
 
 import (
 	"bytes"
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -72,10 +73,7 @@ func versions[T any](old, current state.Row) (a, b, row *T) {
 
 // addRow adds the effects of one row. Either version may be nil.
 func (b *deltaBuilder) addRow(old, current state.Row) {
-	row := current
-	if row == nil {
-		row = old
-	}
+	row := cmp.Or(current, old)
 
 	switch row.(type) {
 	case *model.SettingRow:

@@ -2,6 +2,7 @@ package revision
 
 import (
 	"bytes"
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -179,10 +180,7 @@ func declaredSecrecy(r state.Reader, setting *model.SettingRow) *model.Secrecy {
 
 // isVersioned reports whether the change of a row from old to current belongs in a revision. Either may be nil.
 func isVersioned(before, r state.Reader, old, current state.Row) bool {
-	row := current
-	if row == nil {
-		row = old
-	}
+	row := cmp.Or(current, old)
 
 	switch row := row.(type) {
 	case *model.ApplicationRow, *model.RoleRow, *model.HostgroupRow:

@@ -1,6 +1,7 @@
 package agents
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/plan"
@@ -21,9 +22,7 @@ const observedReason = "it is observed, so nothing was changed"
 func NextMode(r state.Reader, host *model.HostRow) model.HostMode {
 	mode := model.ModeOf(host.Observed)
 	for _, change := range ByNumber(state.List[model.Change](r, model.OpenChangesOf(host.ID))) {
-		if change.Switch != "" {
-			mode = change.Switch
-		}
+		mode = cmp.Or(change.Switch, mode)
 	}
 
 	return mode

@@ -3,6 +3,7 @@
 package rabbitauth
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"log/slog"
@@ -19,9 +20,7 @@ const maxForm = 16 << 10
 // below a path. Only the broker should be able to reach it, because it tells any caller whether a password is valid.
 // log may be nil.
 func Handler(policy *bus.Policy, log *slog.Logger) http.Handler {
-	if log == nil {
-		log = slog.New(slog.DiscardHandler)
-	}
+	log = cmp.Or(log, slog.New(slog.DiscardHandler))
 
 	bounds := limits.Default()
 	b := &backend{policy: policy, log: log, queues: limits.NewRates(bounds.LoginsPerUser, bounds.ConnectionsPerToken)}

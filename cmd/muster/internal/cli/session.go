@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -67,9 +68,7 @@ type session struct {
 
 func newSession(cmd *cobra.Command, args []string, env func(string) string) *session {
 	s := &session{cmd: cmd, args: args, env: env, ctx: cmd.Context(), hosts: map[string]model.HostSummary{}}
-	if s.ctx == nil {
-		s.ctx = context.Background()
-	}
+	s.ctx = cmp.Or(s.ctx, context.Background())
 
 	s.out = output.Printer{W: cmd.OutOrStdout(), Format: s.peek("output")}
 	if s.peek("debug") == "true" {
@@ -103,11 +102,7 @@ func (s *session) list(flag string) []string {
 
 // value returns the value of a flag, or of its variable: MUSTER_PASSWORD_FILE for --password-file.
 func (s *session) value(flag string) string {
-	if v := s.text(flag); v != "" {
-		return v
-	}
-
-	return s.env("MUSTER_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_")))
+	return cmp.Or(s.text(flag), s.env("MUSTER_"+strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))))
 }
 
 // note prints a message for people to standard error. With --quiet, it prints only warnings.
