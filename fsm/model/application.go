@@ -70,7 +70,7 @@ func (a *Application) UnmarshalJSON(data []byte) error { return decode(data, a) 
 // MarshalJSON writes the document as it was given, with the fields that every application has.
 func (a Application) MarshalJSON() ([]byte, error) {
 	none := []any{}
-	return marshalPreserved(&a, map[string]any{
+	return MarshalPreserved(&a, map[string]any{
 		"description": "", "locked": false, "canPull": a.canPull, "canPush": false,
 		"packages": none, "services": none, "files": none, "directories": none,
 		"users": none, "groups": none, "repositories": none,

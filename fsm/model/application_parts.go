@@ -76,7 +76,7 @@ type File struct {
 func (f *File) UnmarshalJSON(data []byte) error { return decode(data, f) }
 
 // MarshalJSON writes the document as it was given.
-func (f File) MarshalJSON() ([]byte, error) { return marshalPreserved(&f, nil) }
+func (f File) MarshalJSON() ([]byte, error) { return MarshalPreserved(&f, nil) }
 
 // Package is a package of an application.
 type Package struct {
@@ -211,4 +211,4 @@ type Parameter struct {
 func (p *Parameter) UnmarshalJSON(data []byte) error { return decode(data, p) }
 
 // MarshalJSON writes the document as it was given.
-func (p Parameter) MarshalJSON() ([]byte, error) { return marshalPreserved(&p, nil) }
+func (p Parameter) MarshalJSON() ([]byte, error) { return MarshalPreserved(&p, nil) }

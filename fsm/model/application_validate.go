@@ -188,18 +188,17 @@ func (r *Repository) validate(c *checker) {
 }
 
 // systemName checks a name that ends up in commands and system files. It must start with a letter, digit or underscore,
-// and may also contain the characters in punctuation. The suffix last is ignored.
-func (c *checker) systemName(kind, name, punctuation, last string) {
+// and may also contain the characters + - and dot.
+func (c *checker) systemName(kind, name string) {
 	if name == "" {
 		c.fail("%s: name is missing: specify one", kind)
 		return
 	}
 
-	for i, r := range strings.TrimSuffix(name, last) {
+	for i, r := range name {
 		isWordCharacter := isASCIIAlphanumeric(r) || r == '_'
-		if !isWordCharacter && (i == 0 || !strings.ContainsRune(punctuation, r)) {
-			c.fail("%s: name %q cannot contain %q there: use letters, digits and %s", kind, name, r,
-				strings.Join(strings.Split(punctuation, ""), " "))
+		if !isWordCharacter && (i == 0 || !strings.ContainsRune("+-.", r)) {
+			c.fail("%s: name %q cannot contain %q there: use letters, digits and + - . _", kind, name, r)
 			return
 		}
 	}

@@ -204,10 +204,10 @@ type RpmModule struct {
 // Validate returns Invalid with one message per mistake.
 func (m *RpmModule) Validate() error {
 	var c checker
-	c.systemName("rpm module", m.Name, "+-._", "")
+	c.systemName("rpm module", m.Name)
 	for _, f := range [][2]string{{"stream", m.Stream}, {"profile", m.Profile}} {
 		if f[1] != "" {
-			c.systemName("rpm module "+f[0], f[1], "+-._", "")
+			c.systemName("rpm module "+f[0], f[1])
 		}
 	}
 

@@ -222,19 +222,14 @@ func emptyOf(kind jsontext.Kind) json.RawMessage {
 	return json.RawMessage("null")
 }
 
-// marshalPreserved encodes the document that v points to, including its preserved fields. The fields of always are
+// MarshalPreserved encodes the document that v points to, including its preserved fields. The fields of always are
 // written even if they are empty.
-func marshalPreserved(v preserver, always map[string]any) ([]byte, error) {
+func MarshalPreserved(v preserver, always map[string]any) ([]byte, error) {
 	return json.Marshal(preservedMap(v, always))
 }
 
 // Preserved lets a document of another package keep its unknown fields and empty values when Decode reads it.
 type Preserved struct{ preserved }
-
-// MarshalPreserved encodes a document that embeds Preserved. The fields of always are written even if they are empty.
-func MarshalPreserved(v preserver, always map[string]any) ([]byte, error) {
-	return marshalPreserved(v, always)
-}
 
 type preserver interface{ preservedFields() *preserved }
 

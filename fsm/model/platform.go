@@ -55,7 +55,7 @@ func (p *Platform) UnmarshalJSON(data []byte) error { return decode(data, p) }
 // MarshalJSON writes the document as it was given, with the fields that every platform has.
 func (p Platform) MarshalJSON() ([]byte, error) {
 	none := []any{}
-	return marshalPreserved(&p, map[string]any{"description": "", "settings": none, "parameters": none, "files": none})
+	return MarshalPreserved(&p, map[string]any{"description": "", "settings": none, "parameters": none, "files": none})
 }
 
 // ClearServerFields removes the fields that only the server sets (contract section 1.6).
@@ -133,7 +133,7 @@ func (d *Distribution) UnmarshalJSON(data []byte) error { return decode(data, d)
 // MarshalJSON writes the document as it was given, with the fields that every distribution has.
 func (d Distribution) MarshalJSON() ([]byte, error) {
 	none := []any{}
-	return marshalPreserved(&d, map[string]any{
+	return MarshalPreserved(&d, map[string]any{
 		"description": "",
 		"settings":    none,
 		"parameters":  none,

@@ -335,7 +335,7 @@ var nameDigest = regexp.MustCompile(`-[0-9a-f]{8}$`)
 // and exists say whether the file exists before and after. If the file is binary or unchanged, or the diff is too long,
 // it returns a note instead.
 func (o *HostPlan) unifiedDiff(path string, prev, cur []byte, existed, exists bool) (diff, note string) {
-	if !isText(prev) || !isText(cur) {
+	if !IsText(prev) || !IsText(cur) {
 		return "", "binary file"
 	}
 

@@ -115,7 +115,7 @@ func (v *FileVersions) Diff(onMachine []byte, missing, repair bool) (diff string
 		return "", 0, "the template cannot be rendered: muster app render says why"
 	}
 
-	if !isText(from.content) || !isText(to.content) {
+	if !IsText(from.content) || !IsText(to.content) {
 		return "", 0, "binary file"
 	}
 

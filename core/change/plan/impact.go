@@ -352,7 +352,7 @@ func (x *impact) usesOf(k model.TemplatedRow, f *model.File) freemarker.Uses {
 		keys = withDependents(x.r, app, keys)
 	}
 
-	if content := storedContent(x.r, k, f.Name); isText(content) && freemarker.MayUse(string(content), keys...) {
+	if content := storedContent(x.r, k, f.Name); IsText(content) && freemarker.MayUse(string(content), keys...) {
 		u = parseContent(x.r, k.Base().OrgID, f, content).uses
 	}
 

@@ -43,7 +43,7 @@ func keysInTemplates(r state.Reader, org model.Owner) (freemarker.Uses, bool) {
 		used = addDocumentKeys(used, r, k)
 		for _, f := range model.TemplatesOf(k) {
 			content := storedContent(r, k, f.Name)
-			if !isText(content) {
+			if !IsText(content) {
 				continue
 			}
 

@@ -642,5 +642,5 @@ func (p *planner) addJoiningMembers(group *model.GroupResource, want map[string]
 // mayRun returns false for a service that should be stopped.
 func mayRun(s *model.Service) bool { return s.Runs() == nil || *s.Runs() }
 
-// isText reports whether content is UTF-8 text without NUL bytes. Only text is rendered as a template.
-func isText(content []byte) bool { return utf8.Valid(content) && !slices.Contains(content, 0) }
+// IsText reports whether content is UTF-8 text without NUL bytes. Only text is rendered as a template.
+func IsText(content []byte) bool { return utf8.Valid(content) && !slices.Contains(content, 0) }

@@ -165,7 +165,7 @@ func withEmptyDefaults(parameters []model.Parameter, stored *model.Application) 
 func (re *Renderer) inlineContent(app *model.ApplicationRow, f *model.File) error {
 	if f.Content == nil {
 		content, _, err := re.file(app, f)
-		if isText(content) && app.Files[f.Name].Content != "" {
+		if IsText(content) && app.Files[f.Name].Content != "" {
 			f.Content = new(string(content))
 		}
 

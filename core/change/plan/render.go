@@ -334,7 +334,7 @@ func parsedFile(r state.Reader, k model.TemplatedRow, f *model.File) parsed {
 
 	content, err := LoadContent(r, k, f.Name)
 	p := parsed{content: content, err: err}
-	if err == nil && isText(content) {
+	if err == nil && IsText(content) {
 		p = parseContent(r, key.orgID, f, content)
 	}
 
@@ -371,7 +371,7 @@ func CheckTemplate(r state.Reader, orgID string, f *model.File, content []byte) 
 		return nil
 	}
 
-	if !isText(content) {
+	if !IsText(content) {
 		return checkEncoding(f, content)
 	}
 

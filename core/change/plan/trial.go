@@ -66,9 +66,6 @@ func (t Trial) Render(text string, replaced map[string]json.RawMessage) (string,
 	return out, err
 }
 
-// IsText reports whether content is text, which is rendered as a template and compared line by line.
-func IsText(content []byte) bool { return isText(content) }
-
 // ChangesSecret reports whether found differs from the desired content in a line that may contain a secret. The order
 // of the lines is ignored.
 func (v *FileVersions) ChangesSecret(found []byte) bool {

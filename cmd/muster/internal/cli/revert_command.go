@@ -108,10 +108,6 @@ func parsePastTime(text string, now time.Time) (time.Time, error) {
 
 	at, err := time.Parse("15:04", clock)
 	if err != nil {
-		if at, err = time.Parse(time.RFC3339Nano, text); err == nil {
-			return at, nil
-		}
-
 		return parseTime(text, now)
 	}
 
