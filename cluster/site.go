@@ -121,14 +121,20 @@ func putBusAuthorities(tx *state.Tx, s site, seed []byte, all pki.Authorities) e
 	}))
 }
 
-// busAuthoritiesWith returns the busAuthority row and its CAs, followed by the CAs derived from each key in ring.
-func busAuthoritiesWith(r state.Reader, ring *seal.Keyring) (*busAuthority, pki.Authorities, error) {
+// busAuthorities returns the busAuthority row and its CAs. The row holds their private keys, so it is encrypted.
+func busAuthorities(r state.Reader) (*busAuthority, pki.Authorities, error) {
 	row, err := getSealed[busAuthority](r, siteKey)
 	if err != nil {
 		return nil, nil, err
 	}
 
 	all, err := row.all()
+	return row, all, err
+}
+
+// busAuthoritiesWith returns the busAuthority row and its CAs, followed by the CAs derived from each key in ring.
+func busAuthoritiesWith(r state.Reader, ring *seal.Keyring) (*busAuthority, pki.Authorities, error) {
+	row, all, err := busAuthorities(r)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -207,12 +213,7 @@ func BusFingerprint(r state.Reader) string { return siteOf(r).Pin }
 // bus CA with that fingerprint. It is derived from the CA, so a command works as long as its token does, and new
 // commands don't trust a replaced CA. The CA's own Ed25519 key would need OpenSSL 3 on every machine.
 func InstallKey(r state.Reader, fingerprint string) (*ecdsa.PrivateKey, error) {
-	row, err := getSealed[busAuthority](r, siteKey)
-	if err != nil {
-		return nil, err
-	}
-
-	all, err := row.all()
+	_, all, err := busAuthorities(r)
 	if err != nil {
 		return nil, err
 	}
@@ -251,13 +252,7 @@ func (n *Node) BusTLS() *tls.Config {
 				return last.chain, nil
 			}
 
-			// The row holds the CAs' private keys, so it is encrypted.
-			row, err := getSealed[busAuthority](view, siteKey)
-			if err != nil {
-				return nil, err
-			}
-
-			all, err := row.all()
+			_, all, err := busAuthorities(view)
 			if err != nil {
 				return nil, err
 			}

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"slices"
 	"strings"
@@ -110,11 +109,7 @@ func (c *Type) Preview(ctx context.Context, id string, raw json.RawMessage) erro
 	}
 
 	// An earlier step may install Podman.
-	if err := ct.checkPodman(ctx); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-
-	return nil
+	return sys.UnlessMissing(ct.checkPodman(ctx))
 }
 
 // Apply implements resource.Type. It doesn't wait until the container works. It returns an error after a complete

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/base64"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -153,8 +152,7 @@ func (c *Type) resolve(ctx context.Context, id string, raw json.RawMessage) (wan
 
 	out := wanted{content: content, digest: want.Digest, declared: declared, validator: want.Validate}
 	if content != nil {
-		sum := sha256.Sum256(content)
-		out.digest = hex.EncodeToString(sum[:])
+		out.digest = fmt.Sprintf("%x", sha256.Sum256(content))
 	}
 
 	return out, nil

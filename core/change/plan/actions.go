@@ -335,15 +335,11 @@ func listObsolete(old *model.Change, declared map[resourceKey]int) map[resourceK
 
 // resetTask returns a task as if it had never run.
 func resetTask(t model.Task, num int) model.Task {
-	t.OrderNum = num
-	t.Status = model.TaskPending
-	t.Error = ""
-	t.Output = ""
-	t.Interrupted = false
-	t.Changed = false
-	t.Reported = false
-	t.Undone = false
-	return t
+	fresh := t.Planned()
+	fresh.OrderNum = num
+	fresh.Status = model.TaskPending
+	fresh.Resolved = t.Resolved
+	return fresh
 }
 
 // restartOf returns a task that restarts the service that t applies. If t does not say whether the service should run,

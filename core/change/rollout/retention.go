@@ -284,16 +284,21 @@ func deleteOldRevisions(ctx context.Context, store delivery.Store, limits *reten
 		}
 	}
 
-	for batch := range slices.Chunk(expired, commitRows) {
+	return deleteInBatches(ctx, store, expired, state.Delete[model.RevisionRow])
+}
+
+// deleteInBatches calls remove for each key, with up to commitRows keys in one commit.
+func deleteInBatches(ctx context.Context, store delivery.Store, keys []string, remove func(*state.Tx, string)) error {
+	for batch := range slices.Chunk(keys, commitRows) {
 		err := store.Update(ctx, func(tx *state.Tx) error {
 			for _, key := range batch {
-				state.Delete[model.RevisionRow](tx, key)
+				remove(tx, key)
 			}
 
 			return nil
 		})
 		if err != nil {
-			return fmt.Errorf("delete old revisions: %w", err)
+			return fmt.Errorf("delete old rows: %w", err)
 		}
 	}
 

@@ -213,18 +213,5 @@ func deleteOldStagedRuns(
 		}
 	}
 
-	for batch := range slices.Chunk(old, commitRows) {
-		err := store.Update(ctx, func(tx *state.Tx) error {
-			for _, key := range batch {
-				state.Delete[model.StagedRunRow](tx, key)
-			}
-
-			return nil
-		})
-		if err != nil {
-			return due, fmt.Errorf("delete old staged runs: %w", err)
-		}
-	}
-
-	return due, nil
+	return due, deleteInBatches(ctx, store, old, state.Delete[model.StagedRunRow])
 }

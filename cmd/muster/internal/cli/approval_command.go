@@ -88,13 +88,13 @@ func approvalCommand() command {
 				use:   "show ID",
 				short: "Show a request with its plan",
 				route: "requests.show",
-				run:   showRequest,
+				run:   inOrganization(showRequest),
 				waits: waitsOnRequest,
 			},
 			{
 				use:   "approve ID",
 				short: "Approve another person's request, so that it runs",
-				run:   approveRequest,
+				run:   inOrganization(approveRequest),
 				waits: waitsItself,
 				long: `Approve another person's request. You need the permissions to make the same request yourself, and
 API keys can't approve.
@@ -107,7 +107,7 @@ matches the plan that muster approval show prints.`,
 			{
 				use:   "reject ID",
 				short: "Reject another person's request",
-				run:   rejectRequest,
+				run:   inOrganization(rejectRequest),
 				flags: func(f *pflag.FlagSet) { f.String("reason", "", "`TEXT` that tells the requester why you rejected it") },
 				route: "requests.reject",
 			},
@@ -115,19 +115,14 @@ matches the plan that muster approval show prints.`,
 				use:   "cancel ID",
 				short: "Cancel your own request before it runs",
 				route: "requests.withdraw",
-				run:   withdrawRequest,
+				run:   inOrganization(withdrawRequest),
 			},
 		},
 	}
 }
 
 // showRequest prints a stored request with its plan, or follows it if --follow is set.
-func showRequest(s *session) error {
-	org, err := s.organization()
-	if err != nil {
-		return err
-	}
-
+func showRequest(s *session, org string) error {
 	req, err := s.cl.GetStoredRequest(s.ctx, org, s.args[0])
 	if err != nil {
 		return err
@@ -225,12 +220,7 @@ func showBeforeApproval(s *session, org string) error {
 	return err
 }
 
-func approveRequest(s *session) error {
-	org, err := s.organization()
-	if err != nil {
-		return err
-	}
-
+func approveRequest(s *session, org string) error {
 	if s.out.IsTabular() {
 		if err := showBeforeApproval(s, org); err != nil {
 			return err
@@ -249,12 +239,7 @@ func approveRequest(s *session) error {
 	return printRequest(s, req)
 }
 
-func rejectRequest(s *session) error {
-	org, err := s.organization()
-	if err != nil {
-		return err
-	}
-
+func rejectRequest(s *session, org string) error {
 	var opts []client.Option
 	if reason := s.text("reason"); reason != "" {
 		opts = append(opts, client.WithReason(reason))
@@ -268,12 +253,7 @@ func rejectRequest(s *session) error {
 	return printRequest(s, req)
 }
 
-func withdrawRequest(s *session) error {
-	org, err := s.organization()
-	if err != nil {
-		return err
-	}
-
+func withdrawRequest(s *session, org string) error {
 	req, err := s.cl.WithdrawStoredRequest(s.ctx, org, s.args[0])
 	if err != nil {
 		return err

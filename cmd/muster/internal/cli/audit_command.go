@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"time"
-
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
@@ -96,17 +94,13 @@ func auditFlags(f *pflag.FlagSet) {
 
 // auditFilter adds the flags of auditFlags to an operation.
 func auditFilter(s *session, op *client.Op) error {
-	for _, name := range []string{"since", "until"} {
-		if value := s.text(name); value != "" {
-			op.Query.Set(name, normalizeTime(value, time.Now()))
-		}
-	}
-
-	for _, name := range []string{"actor", "kind", "action", "object", "text", "cursor"} {
+	for _, name := range []string{"since", "until", "actor", "kind", "action", "object", "text", "cursor"} {
 		if value := s.text(name); value != "" {
 			op.Query.Set(name, value)
 		}
 	}
+
+	setPeriod(op)
 
 	if s.on("secrets") {
 		op.Query.Set("read", "true")

@@ -33,15 +33,9 @@ promotion. To move an organization, follow the steps in docs/reference/cluster.m
 		flags: func(f *pflag.FlagSet) {
 			f.Bool("with-secrets", false, "write the secrets to private files that the site refers to")
 		},
-		run: func(s *session) error {
-			dir := cmp.Or(strings.Join(s.args, ""), ".")
-			org, err := s.organization()
-			if err != nil {
-				return err
-			}
-
-			return exportSite(s, dir, org)
-		},
+		run: inOrganization(func(s *session, org string) error {
+			return exportSite(s, cmp.Or(strings.Join(s.args, ""), "."), org)
+		}),
 	}
 }
 

@@ -55,6 +55,18 @@ func organizationOfSite(dir string) (string, error) {
 	return site.Organization, nil
 }
 
+// inOrganization returns a command's run function that finds the organization and passes it on.
+func inOrganization(run func(s *session, org string) error) func(s *session) error {
+	return func(s *session) error {
+		org, err := s.organization()
+		if err != nil {
+			return err
+		}
+
+		return run(s, org)
+	}
+}
+
 // organization returns the organization that the command acts on.
 func (s *session) organization() (string, error) { return s.organizationFor(".") }
 

@@ -13,18 +13,13 @@ func searchCommand() command {
 	return command{
 		use:     "search WORD...",
 		short:   "Find hosts, applications, settings, files and other objects by name",
-		run:     searchObjects,
+		run:     inOrganization(searchObjects),
 		example: "  muster search nginx\n  muster search 10.57.189",
 		flags:   func(f *pflag.FlagSet) { f.Int("limit", 20, "maximum `NUMBER` of results to list, best match first") },
 	}
 }
 
-func searchObjects(s *session) error {
-	org, err := s.organization()
-	if err != nil {
-		return err
-	}
-
+func searchObjects(s *session, org string) error {
 	limit, _ := s.cmd.Flags().GetInt("limit") // the flag exists
 	found, err := s.cl.Search(s.ctx, org, client.WithQ(strings.Join(s.args, " ")), client.WithLimit(limit))
 	if err != nil {

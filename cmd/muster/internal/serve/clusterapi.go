@@ -99,16 +99,12 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 		c.describeServices(&out, st.Key)
 	}
 
-	if w := quotaWarning(c.n.Local(), st.Members); w != "" {
-		out.Warnings = append(out.Warnings, w)
-	}
-
-	if w := electionWarning(st, c.m.cfg.RaftMultiplier); w != "" {
-		out.Warnings = append(out.Warnings, w)
-	}
-
-	if w := versionWarning(st.Members); w != "" {
-		out.Warnings = append(out.Warnings, w)
+	for _, w := range []string{
+		quotaWarning(c.n.Local(), st.Members), electionWarning(st, c.m.cfg.RaftMultiplier), versionWarning(st.Members),
+	} {
+		if w != "" {
+			out.Warnings = append(out.Warnings, w)
+		}
 	}
 
 	out.CanFinalize = len(st.Members) > 0
