@@ -233,8 +233,7 @@ func (s *State) awaitEnrollResponse(
 }
 
 func isRefusal(err error) bool {
-	var r *RefusedError
-	return errors.As(err, &r)
+	return errors.As(err, new(*RefusedError))
 }
 
 // openEnrollResponse decrypts the response to an enrollment request, and returns the agent's new identity. The response

@@ -127,9 +127,8 @@ func (n *Node) proposeOnce(ctx context.Context, data []byte) (state.Result, erro
 // first, because an invalid commit in the log would stop every node.
 func (n *Node) handleCommit(ctx context.Context, data []byte) ([]byte, error) {
 	_, err := state.DecodeCommit(data)
-	var newer *state.SchemaError
 	switch {
-	case errors.As(err, &newer):
+	case errors.As(err, new(*state.SchemaError)):
 		return nil, model.Errorf(model.Unavailable, "the leader is older than the cluster: %v", err)
 	case err != nil:
 		return nil, model.Errorf(model.Invalid, "the commit cannot be decoded: %v", err)

@@ -418,7 +418,7 @@ func joinAt(ctx context.Context, cfg Config, addr, fingerprint string, req joinR
 		return nil, err
 	}
 
-	defer func() { _ = c.Close() }()
+	defer c.Close()
 
 	resp, err := exchangeJoin(ctx, cfg, c, req)
 	if err != nil {

@@ -164,8 +164,7 @@ func (n *Node) restore(ctx context.Context, r io.Reader, request restoreRequest)
 			}
 		}
 
-		var newer *state.SchemaError
-		if errors.As(err, &newer) {
+		if errors.As(err, new(*state.SchemaError)) {
 			return model.Errorf(model.Invalid, "the backup cannot be read by this version, and nothing was changed: %v", err)
 		}
 

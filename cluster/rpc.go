@@ -104,7 +104,7 @@ func (r *rpc) serveConn(c net.Conn) {
 
 	// Closing the connection interrupts the read below.
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
-	defer func() { _ = c.Close() }()
+	defer c.Close()
 
 	peer := transport.PeerOf(c)
 	slots := make(chan struct{}, maxOpen)
@@ -209,7 +209,7 @@ func (r *rpc) dial(addr string, l *link) {
 		return
 	}
 
-	defer func() { _ = c.Close() }()
+	defer c.Close()
 
 	// The link was closed while we were dialing.
 	if !l.open(c) {

@@ -242,7 +242,7 @@ func (s *search) ask(ctx context.Context, addr string) (resp *joinResponse, prov
 		return nil, false, err
 	}
 
-	defer func() { _ = c.Close() }()
+	defer c.Close()
 
 	clientProof, serverProof, err := s.secret.proofs(c)
 	if err != nil {

@@ -264,8 +264,7 @@ func Final(err error) error {
 
 // IsFinal reports whether err, or an error that it wraps, was marked by Final.
 func IsFinal(err error) bool {
-	var f finalError
-	return errors.As(err, &f)
+	return errors.As(err, new(finalError))
 }
 
 // Set holds the drivers of a server by the class that platforms name. It is read-only once it is built.

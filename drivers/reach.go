@@ -92,8 +92,7 @@ func (r Reach) DialContext(ctx context.Context, network, address string) (net.Co
 	}
 
 	conn, err := egress.New(r.Networks, "platform-allow").DialContext(ctx, network, address)
-	var forbidden *egress.ForbiddenError
-	if errors.As(err, &forbidden) {
+	if errors.As(err, new(*egress.ForbiddenError)) {
 		return nil, Final(err)
 	}
 

@@ -176,8 +176,7 @@ func (f *FSM) Restore(r io.ReadCloser) error {
 		err = f.st.Restore(r)
 	}
 
-	var newer *state.SchemaError
-	if errors.As(err, &newer) || errors.Is(err, state.ErrStorage) {
+	if errors.As(err, new(*state.SchemaError)) || errors.Is(err, state.ErrStorage) {
 		f.halt(err)
 	}
 

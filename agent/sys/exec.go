@@ -283,11 +283,10 @@ func shellStatus(status syscall.WaitStatus) int {
 
 // runError converts the error of exec.Cmd.Wait to the error of Run.
 func runError(ctx context.Context, name string, code int, waitErr error) error {
-	var exit *exec.ExitError
 	switch {
 	case ctx.Err() != nil && code != 0:
 		return fmt.Errorf("%s was stopped: %w", name, context.Cause(ctx))
-	case waitErr == nil, errors.As(waitErr, &exit), errors.Is(waitErr, exec.ErrWaitDelay):
+	case waitErr == nil, errors.As(waitErr, new(*exec.ExitError)), errors.Is(waitErr, exec.ErrWaitDelay):
 		return nil
 	case ctx.Err() != nil:
 		return nil //nolint:nilerr // the program succeeded before it could be killed

@@ -583,8 +583,7 @@ func decodeError(resp *http.Response, b []byte) error {
 
 // IsUnreachable reports whether err is an *UnreachableError.
 func IsUnreachable(err error) bool {
-	var e *UnreachableError
-	return errors.As(err, &e)
+	return errors.As(err, new(*UnreachableError))
 }
 
 // isTemporary reports whether err may go away when another node takes over: the server was unreachable or unavailable,

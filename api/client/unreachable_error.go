@@ -42,20 +42,17 @@ var errWantsTLS = errors.New("it speaks HTTPS only")
 
 // hintFor returns advice on fixing a common network or TLS error, or "" if it has none.
 func hintFor(err error) string {
-	var unknown x509.UnknownAuthorityError
 	var invalid x509.CertificateInvalidError
-	var name x509.HostnameError
-	var header tls.RecordHeaderError
 	var dns *net.DNSError
 	switch {
-	case errors.As(err, &unknown):
+	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return "if you use your own certificate authority, put its certificate in a file that this user can read, and set " +
 			"SSL_CERT_FILE=/path/ca.pem"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return "look at this machine's clock; if it is right, the server needs another certificate"
-	case errors.As(err, &name):
+	case errors.As(err, new(x509.HostnameError)):
 		return "use a name that the certificate has"
-	case errors.Is(err, http.ErrSchemeMismatch), errors.As(err, &header):
+	case errors.Is(err, http.ErrSchemeMismatch), errors.As(err, new(tls.RecordHeaderError)):
 		return "it speaks plain HTTP: begin the address with http://"
 	case errors.Is(err, errWantsTLS):
 		return "begin the address with https://"

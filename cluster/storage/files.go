@@ -90,7 +90,7 @@ func Unlocked(dir string) error {
 		return nil // a copy of a directory has no lock
 	}
 
-	defer func() { _ = f.Close() }()
+	defer f.Close()
 	if err := lockFile(f); err != nil {
 		return fmt.Errorf("a server runs on %s: stop it first, or use a copy of the directory: %w", dir, err)
 	}

@@ -63,7 +63,7 @@ func (f *tailFiler) rewrite(info types.SegmentInfo) error {
 		return err
 	}
 
-	defer func() { _ = os.RemoveAll(tmp) }()
+	defer os.RemoveAll(tmp)
 
 	endless := info
 	endless.SizeLimit = math.MaxInt32 // otherwise the last entry would seal this file as well

@@ -129,7 +129,7 @@ func sourcesIn(dir string) func(name string) (string, []byte, error) {
 			return file, nil, err
 		}
 
-		defer func() { _ = root.Close() }()
+		defer root.Close()
 
 		if err := CheckSource(root, name); err != nil {
 			return file, nil, err

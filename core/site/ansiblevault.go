@@ -43,7 +43,7 @@ func (v *Vault) plaintext(c ciphertext, upcoming []ciphertext) ([]byte, error) {
 		}
 	}
 
-	defer func() { _ = os.RemoveAll(scratch) }()
+	defer os.RemoveAll(scratch)
 
 	project := treeTop().FindString(c.file)
 	var copies []string

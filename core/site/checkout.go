@@ -195,7 +195,7 @@ func (c *Checkout) readIDs(name string) []string {
 		return nil
 	}
 
-	defer func() { _ = root.Close() }()
+	defer root.Close()
 
 	const maxSize = 16 << 20
 	if info, err := root.Lstat(name); err != nil || !info.Mode().IsRegular() || info.Size() > maxSize {
@@ -212,7 +212,7 @@ func (c *Checkout) writeIDs(name string, ids []string) error {
 		return err
 	}
 
-	defer func() { _ = root.Close() }()
+	defer root.Close()
 
 	if err := root.Mkdir(stateDir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err

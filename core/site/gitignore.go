@@ -119,7 +119,7 @@ func askGit(base, dir string, names []string) ([]string, error) {
 		return nil, err
 	}
 
-	defer func() { _ = os.RemoveAll(empty) }()
+	defer os.RemoveAll(empty)
 
 	if _, err := gitOutput(exec.Command("git", "init", "--bare", "--template=", empty)); err != nil {
 		return nil, err

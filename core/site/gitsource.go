@@ -244,7 +244,7 @@ func (s gitSource) cached(cache string) (string, error) {
 		return "", err
 	}
 
-	defer func() { _ = os.RemoveAll(work) }()
+	defer os.RemoveAll(work)
 
 	ctx, cancel := context.WithTimeout(context.Background(), fetchTimeout)
 	defer cancel()

@@ -66,7 +66,7 @@ func ReadSitePartly(dir string, how SiteOptions) (*Tree, error) {
 		return nil, model.Errorf(model.Invalid, "the directory cannot be read: %s", err)
 	}
 
-	defer func() { _ = root.Close() }()
+	defer root.Close()
 
 	r := &siteReader{
 		how:       how,

@@ -30,7 +30,7 @@ func (t *Tree) WriteSite(dir, site string) error {
 		return fmt.Errorf("open the directory: %w", err)
 	}
 
-	defer func() { _ = root.Close() }()
+	defer root.Close()
 
 	w := siteWriter{root}
 	if err := w.checkEmpty(); err != nil {

@@ -61,7 +61,7 @@ func ReadWorkingCopy(base, dir string, app *model.Application, name string) (*fi
 		return nil, err
 	}
 
-	defer func() { _ = root.Close() }()
+	defer root.Close()
 
 	passwords := l.passwordFiles()
 	omitted := l.omittedPaths(include, passwords)

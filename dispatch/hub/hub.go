@@ -250,8 +250,7 @@ func (h *Hub) accept(ctx context.Context, ln net.Listener, use func(net.Conn)) e
 			return nil //nolint:nilerr // serve closed the listener in order to stop
 		}
 
-		var ne net.Error
-		if errors.Is(err, net.ErrClosed) || !errors.As(err, &ne) {
+		if errors.Is(err, net.ErrClosed) || !errors.As(err, new(net.Error)) {
 			return fmt.Errorf("hub: accept: %w", err)
 		}
 

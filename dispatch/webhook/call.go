@@ -96,9 +96,8 @@ func (s *Sender) RunOnce(ctx context.Context, w *model.Webhook, id string) model
 
 // isRetryable reports whether another attempt may succeed.
 func isRetryable(status int, failed error) bool {
-	var forbidden *egress.ForbiddenError
 	if failed != nil {
-		return !errors.As(failed, &forbidden)
+		return !errors.As(failed, new(*egress.ForbiddenError))
 	}
 
 	return slices.Contains([]int{http.StatusTooManyRequests, http.StatusBadGateway,
@@ -120,8 +119,7 @@ func (s *Sender) attempt(
 
 		// A forbidden address or a failed dial means that nothing was sent.
 		code := model.Unknown
-		var forbidden *egress.ForbiddenError
-		if errors.As(err, &forbidden) || isDialError(err) {
+		if errors.As(err, new(*egress.ForbiddenError)) || isDialError(err) {
 			code = model.Conflict
 		}
 
@@ -142,8 +140,7 @@ func (s *Sender) attempt(
 // isDialError reports whether there was no connection, so that no request was sent.
 func isDialError(err error) bool {
 	var op *net.OpError
-	var dns *net.DNSError
-	return (errors.As(err, &op) && op.Op == "dial") || errors.As(err, &dns)
+	return (errors.As(err, &op) && op.Op == "dial") || errors.As(err, new(*net.DNSError))
 }
 
 // sendSigned sends the webhook's request and returns the response. The body is nil if it cannot be read or exceeds

@@ -43,8 +43,7 @@ func (d *Driver) start(m *machine) {
 		defer close(done)
 		for ctx.Err() == nil {
 			err := d.runAgent(ctx, dir, token, facts, log)
-			var refused *agent.RefusedError
-			if errors.As(err, &refused) {
+			if errors.As(err, new(*agent.RefusedError)) {
 				log.Warn("the agent of a simulated machine was refused", "error", err)
 				return
 			}

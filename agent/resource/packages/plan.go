@@ -235,6 +235,5 @@ type notAvailableError struct{ text string }
 func (e *notAvailableError) Error() string { return e.text }
 
 func isNotAvailable(err error) bool {
-	var missing *notAvailableError
-	return errors.As(err, &missing)
+	return errors.As(err, new(*notAvailableError))
 }

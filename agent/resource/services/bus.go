@@ -199,11 +199,10 @@ func jobResult(signal *dbus.Signal, job dbus.ObjectPath) (result string, finishe
 func (b *bus) jobGone(ctx context.Context, job dbus.ObjectPath) (bool, error) {
 	object := b.conn.Object(destination, job)
 	err := object.CallWithContext(ctx, properties+".Get", 0, "org.freedesktop.systemd1.Job", "State").Err
-	var dbusErr dbus.Error
 	switch {
 	case err == nil:
 		return false, nil
-	case errors.As(err, &dbusErr):
+	case errors.As(err, new(dbus.Error)):
 		return true, nil
 	}
 

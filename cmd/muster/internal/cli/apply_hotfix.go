@@ -129,7 +129,7 @@ func readHotfix(s *session, local *site.Tree, checkout *site.Checkout, commit st
 		return hotfix, err
 	}
 
-	defer func() { _ = os.RemoveAll(dir) }()
+	defer os.RemoveAll(dir)
 
 	extracted, err := checkout.Extract(s.ctx, commit, dir)
 	if err != nil {

@@ -85,10 +85,9 @@ func (n noun) editInEditor(s *session) error {
 		}
 
 		sendErr = n.send(s, update, edited)
-		var plan *client.PlanError
 		switch {
 		// A PlanError carries the result of a dry run, so it counts as success.
-		case sendErr == nil, errors.As(sendErr, &plan):
+		case sendErr == nil, errors.As(sendErr, new(*client.PlanError)):
 			return errors.Join(sendErr, os.RemoveAll(dir))
 		// Editing again can only fix invalid text, not a conflict or an unreachable server.
 		case exitStatus(sendErr) != exitUsage && model.CodeOf(sendErr) != model.Invalid:
