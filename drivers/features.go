@@ -15,23 +15,17 @@ import (
 type Finding struct {
 	Setting string // key of the setting to change, or name of the file; "" if there is none
 	Problem string // such as `the pool "fast" does not exist`
-	Remedy  string // such as "create it, or name another"
 	// Temporary marks a problem that may pass by itself, such as a platform that does not answer.
 	Temporary bool
 }
 
 // String returns the finding as one line.
 func (f Finding) String() string {
-	text := f.Problem
-	if f.Setting != "" {
-		text = f.Setting + ": " + text
+	if f.Setting == "" {
+		return f.Problem
 	}
 
-	if f.Remedy != "" {
-		text += ": " + f.Remedy
-	}
-
-	return text
+	return f.Setting + ": " + f.Problem
 }
 
 // findingError is a finding in the form of an error.

@@ -393,7 +393,7 @@ func TestFailedCheckListsAllFindingsAndLeavesNothingToDestroy(t *testing.T) {
 	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		h.findings = []drivers.Finding{
-			{Setting: "pool", Problem: "full", Remedy: "empty it"},
+			{Setting: "pool", Problem: "full: empty it"},
 			{Problem: "slow", Temporary: true},
 		}
 

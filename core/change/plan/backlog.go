@@ -235,10 +235,7 @@ func (o *backlog) withLeftovers(resources []model.Resource) []model.Resource {
 		return resources
 	}
 
-	position := func(r model.Resource) int {
-		return phase(&model.Task{Type: r.Ref().Type, Place: placeOf(r), Verb: VerbApply}, false)
-	}
 	all := slices.Concat(o.leftovers, resources)
-	slices.SortStableFunc(all, func(a, b model.Resource) int { return position(a) - position(b) })
+	slices.SortStableFunc(all, func(a, b model.Resource) int { return phase(a) - phase(b) })
 	return all
 }

@@ -268,13 +268,12 @@ func (s *Scope) concernsInstallation(r state.Reader, installed *model.ContextRow
 	})
 }
 
-// difference adds to the planner's draft what is needed to get from the full plan before to the full plan after, and
-// returns the draft. oldDoc is the application's previous document, and work is what its earlier changes left
-// unfinished.
+// difference adds to the planner's draft what is needed to get from the full plan before to the full plan after.
+// oldDoc is the application's previous document, and work is what its earlier changes left unfinished.
 //
 // The draft gets the tasks that differ or are unfinished, the services that must restart because of them, and the
 // release (removal or restoration) of resources that are no longer declared.
-func (p *planner) difference(oldDoc *model.Application, work *backlog, before, after Draft) Draft {
+func (p *planner) difference(oldDoc *model.Application, work *backlog, before, after Draft) {
 	previous := map[string]*model.Task{}
 	for i := range before.Tasks {
 		previous[doneKey(&before.Tasks[i])] = &before.Tasks[i]
@@ -318,8 +317,6 @@ func (p *planner) difference(oldDoc *model.Application, work *backlog, before, a
 
 		out.Warnings = p.warnings()
 	}
-
-	return p.draft
 }
 
 // isSameTask reports whether an edit leaves a task unchanged. old is nil for a new resource. The templates identify
