@@ -12,6 +12,7 @@ Usage: sh install.sh [OPTION...]      or      curl -fsS NODE/agent/install.sh | 
                       the value of MUSTER_ENROLL_TOKEN, or a question. An enrolled machine needs none.
   --discover ORG/ENV  instead of a token: ask to join this environment, and wait there to be accepted
   --trust FINGERPRINT with --discover: what muster agent discovery prints, or first-use
+  --node URL          where to download the agent; default: the node that this script came from
   --bus URL           address of the bus, may be repeated; default: the configured addresses, or else the node's
   --name NAME         name of the host; default: this machine's host name
   --wait SECONDS      how long to wait for the agent to connect; default: 90
@@ -73,7 +74,7 @@ parse_options() {
 	while [ $# -gt 0 ]; do
 		option=${1%%=*} value=${1#*=}
 		case $1 in
-		--token-file | --discover | --trust | --bus | --name | --wait)
+		--token-file | --discover | --trust | --node | --bus | --name | --wait)
 			[ $# -gt 1 ] || fail "$1 needs a value" 64
 			value=$2
 			shift
@@ -83,6 +84,7 @@ parse_options() {
 		--token-file) token_file=$value ;;
 		--discover) discover=$value ;;
 		--trust) trust=$value ;;
+		--node) node=$value ;;
 		--bus) add_bus "$value" ;;
 		--name) name=$value ;;
 		--wait) wait=$value ;;

@@ -11,6 +11,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -49,9 +50,9 @@ type Installer struct {
 }
 
 // ValidateURL returns an error unless a URL is safe in a script. It refuses credentials, too.
-func ValidateURL(url string) error {
-	if !regexp.MustCompile(`^(http|amqp)s?://([\w.-]+|\[[0-9a-fA-F:.]+\])(:\d+)?(/[\w./%-]*)?$`).MatchString(url) {
-		return fmt.Errorf("%q is not a plain address with a scheme, a host and a port", url)
+func ValidateURL(address string) error {
+	if !regexp.MustCompile(`^(http|amqp)s?://([\w.-]+|\[[0-9a-fA-F:.]+\])(:\d+)?(/[\w./%-]*)?$`).MatchString(address) {
+		return fmt.Errorf("%q is not a plain address with a scheme, a host and a port", address)
 	}
 
 	return nil
@@ -68,8 +69,8 @@ func (i Installer) HasPackages() bool { return i.checksums() != "" }
 
 // Script returns install.sh. It contains the checksums of the packages, so its own checksum covers them.
 func (i Installer) Script() (string, error) {
-	for _, url := range append([]string{i.Node}, i.Bus...) {
-		if err := ValidateURL(url); err != nil {
+	for _, address := range append([]string{i.Node}, i.Bus...) {
+		if err := ValidateURL(address); err != nil {
 			return "", err
 		}
 	}
@@ -90,6 +91,9 @@ type Enrollment struct{ Token, Discover, Trust string }
 // Line returns a one-line shell command that downloads the installation script, verifies it, and runs it to enroll the
 // machine. The command accepts today's script by its checksum, and the script of any later version by its signature.
 // Only the signature needs OpenSSL, which minimal systems lack.
+//
+// The signature covers a nonce, so that nobody can replay an earlier version's script. The command also names the node,
+// because anybody can have a script signed for another Host header.
 func (i Installer) Line(how Enrollment) (string, error) {
 	text, err := i.Script()
 	if err != nil {
@@ -119,23 +123,26 @@ func (i Installer) Line(how Enrollment) (string, error) {
 	download := fmt.Sprintf(`curl %s '%s/agent/install.sh`, flags, i.Node)
 	return fmt.Sprintf(`(d=$(mktemp -d) && trap 'rm -rf "$d"' EXIT && %[1]s' -o "$d/install.sh" && `+
 		`{ echo "%[2]x  $d/install.sh" | sha256sum -c >/dev/null 2>&1 || `+
-		`{ %[1]s.sig?ca=%[3]s' -o "$d/sig" && echo %[4]s | base64 -d >"$d/key" && `+
-		`openssl dgst -sha256 -keyform DER -verify "$d/key" -signature "$d/sig" "$d/install.sh" >/dev/null; } || `+
+		`{ n=$(openssl rand -hex 16) && %[1]s.sig?ca=%[3]s&nonce='"$n" -o "$d/sig" && `+
+		`echo %[4]s | base64 -d >"$d/key" && echo "$n" | cat - "$d/install.sh" | `+
+		`openssl dgst -sha256 -keyform DER -verify "$d/key" -signature "$d/sig" >/dev/null; } || `+
 		`! echo 'install.sh could not be verified and was not run: install openssl, or create a new line' >&2; } && `+
-		`%[5]s --bus '%[6]s')`,
+		`%[5]s --node '%[6]s' --bus '%[7]s')`,
 		download, sha256.Sum256([]byte(text)), i.CA, base64.StdEncoding.EncodeToString(public),
-		run, strings.Join(i.Bus, "' --bus '")), nil
+		run, i.Node, strings.Join(i.Bus, "' --bus '")), nil
 }
 
-// serveSignature responds with the signature of a script, in the format of openssl dgst.
-func (i Installer) serveSignature(w http.ResponseWriter, ca, text string) {
-	key, err := i.Key(ca)
+// serveSignature responds with the signature of a line with the query's nonce, followed by a script. It has the format
+// of openssl dgst.
+func (i Installer) serveSignature(w http.ResponseWriter, query url.Values, text string) {
+	key, err := i.Key(query.Get("ca"))
 	if err != nil {
 		http.Error(w, "this node has no key for that line: create a new line", http.StatusNotFound)
 		return
 	}
 
-	digest := sha256.Sum256([]byte(text))
+	// Without escaping, a line break in the nonce would add the caller's commands to the script.
+	digest := sha256.Sum256([]byte(url.QueryEscape(query.Get("nonce")) + "\n" + text))
 	signature, _ := ecdsa.SignASN1(rand.Reader, key, digest[:]) // the key is valid, and rand.Reader never fails
 	_, _ = w.Write(signature)
 }
@@ -157,7 +164,7 @@ func (i Installer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case name == "install.sh":
 		fmt.Fprint(w, text)
 	case name == "install.sh.sig":
-		i.serveSignature(w, r.URL.Query().Get("ca"), text)
+		i.serveSignature(w, r.URL.Query(), text)
 	case name == "bus":
 		fmt.Fprintln(w, strings.Join(i.Bus, "\n"))
 	case name == "SHA256SUMS":

@@ -51,7 +51,7 @@ func TestLineHasReachableAddressesAndFitsEveryNode(t *testing.T) {
 			httptest.NewRequest(http.MethodGet, c.node+"/agent/install.sh", nil))
 		for _, want := range []string{
 			"'" + c.node + "/agent/install.sh'",
-			`" --bus '` + c.bus + "')",
+			`" --node '` + c.node + `' --bus '` + c.bus + "')",
 			fmt.Sprintf("%x", sha256.Sum256(w.Body.Bytes())),
 		} {
 			if !strings.Contains(line, want) {
