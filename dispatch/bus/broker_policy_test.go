@@ -188,6 +188,31 @@ func testEnrollPermissions(t *testing.T, b *broker) {
 	}
 }
 
+// testForgedKey sends an enrollment under an agent's routing key, for which the leader would throttle that agent.
+// RabbitMQ also routes by the header BCC, and checks no keys on a direct exchange.
+func testForgedKey(t *testing.T, b *broker) {
+	enrollments, err := b.orchestrator(t).Consume(t.Context(), bus.QueueEnrollments, 10)
+	must(t, err)
+
+	ch := rawChannel(t, b.raw(t, b.newToken(t, "forger")))
+	for _, key := range []string{bus.RoutingKey("victim", bus.TopicReply), bus.KeyEnroll} {
+		message := amqp.Publishing{Headers: amqp.Table{"BCC": []any{bus.KeyEnroll}}, Body: []byte(key)}
+		must(t, ch.PublishWithContext(t.Context(), bus.ExchangeEnroll, key, false, false, message))
+	}
+
+	for {
+		m := receive(t, enrollments)
+		must(t, m.Ack())
+		if m.Key != bus.KeyEnroll {
+			t.Errorf("an enrollment has the key %s", m.Key)
+		}
+
+		if string(m.Body) == bus.KeyEnroll {
+			return
+		}
+	}
+}
+
 func testLogin(t *testing.T, b *broker) {
 	a := b.newAgent(t, "login1")
 	token := b.newToken(t, "logintok")

@@ -229,7 +229,7 @@ func suite(t *testing.T, b *broker) {
 		{"Prefetch", testPrefetch}, {"Declaring", testDeclaring}, {"Bounds", testBounds}, {"Exclusive", testExclusive},
 		{"Topics", testTopics}, {"DeleteQueue", testDeleteQueue}, {"Large", testLarge}, {"Concurrent", testConcurrent},
 		{"Supervised", testSupervised}, {"Nack", testNack}, {"Acks", testAcks}, {"Properties", testProperties},
-		{"AcksWhileConsumerEnds", testAcksWhileConsumerEnds},
+		{"AcksWhileConsumerEnds", testAcksWhileConsumerEnds}, {"ForgedKey", testForgedKey},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.run(t, b) })
 	}

@@ -319,7 +319,7 @@ func (p *publisher) reason(err error) error {
 type Delivery struct {
 	Body        []byte
 	Exchange    string
-	Key         string     // routing key
+	Key         string     // routing key, as checked by the broker
 	User        string     // publisher, as checked by the broker; may be empty
 	Source      netip.Addr // of an enrolling machine, as the embedded hub saw it; zero with other brokers
 	Redelivered bool       // it may have been delivered before
@@ -424,6 +424,11 @@ func forward(ctx context.Context, c *consumer, from <-chan amqp.Delivery, to cha
 				Redelivered: d.Redelivered,
 				consumer:    c,
 				tag:         d.DeliveryTag,
+			}
+
+			// RabbitMQ checks keys only on topic exchanges, and the header BCC routes a message whatever its key is.
+			if d.Exchange == ExchangeEnroll {
+				out.Key = KeyEnroll
 			}
 
 			// Only an embedded hub overwrites this property with the sender's address. Elsewhere it could be forged.
