@@ -151,23 +151,20 @@ func answerFetch(r state.Reader, change *model.Change, missing []wire.Missing, r
 			return false
 		}
 
-		part := content[request.Offset:]
-
 		// Send as much as still fits. The agent asks for the rest, starting at the new offset.
-		if len(part) > room {
-			part = part[:room]
-			if room == 0 {
-				break
-			}
-		}
-
-		room -= len(part)
+		rest := content[request.Offset:]
 		response.Contents = append(response.Contents, wire.Content{
 			Digest: request.Digest,
 			Offset: request.Offset,
 			Size:   int64(len(content)),
-			Data:   part,
+			Data:   rest[:min(len(rest), room)],
 		})
+
+		// Count all that was read. An agent could otherwise keep the leader busy by asking for the ends of large files.
+		room -= len(content)
+		if room <= 0 {
+			break
+		}
 	}
 
 	return true

@@ -3,6 +3,7 @@ package dispatch_test
 import (
 	"bytes"
 	"crypto/rand"
+	"slices"
 	"testing"
 
 	"github.com/muster-hq/muster/core/change/delivery"
@@ -43,22 +44,7 @@ func TestLargeFilesAreSentOnRequest(t *testing.T) {
 		t.Fatalf("%d contents and %d steps in the order", len(o.Contents), o.Steps())
 	}
 
-	fetch := func(m wire.Missing) wire.Contents {
-		t.Helper()
-		a.send(s, wire.KindFetch, bus.TopicReply, wire.Fetch{Agent: a.id, Order: o.ID, Missing: []wire.Missing{m}})
-		for d := range ds {
-			var c wire.Contents
-			err := a.open(d.Body, wire.KindContents, &c)
-			_ = d.Ack()
-			if err == nil {
-				return c
-			}
-		}
-
-		t.Fatal("no response")
-		return wire.Contents{}
-	}
-
+	fetch := func(m wire.Missing) wire.Contents { return a.fetch(s, ds, o.ID, m) }
 	catalog := fetch(wire.Missing{Digest: o.Catalogs[0].Digest})
 	if len(catalog.Contents) != 1 || !bytes.Contains(catalog.Contents[0].Data, []byte(wire.Digest(large))) {
 		t.Fatalf("the catalog: %+v", catalog)
@@ -78,6 +64,22 @@ func TestLargeFilesAreSentOnRequest(t *testing.T) {
 		t.Error("the parts are not the file")
 	}
 
+	// Each entry costs the leader a read of the whole file, however little of it is sent.
+	ends := slices.Repeat([]wire.Missing{{Digest: wire.Digest(large), Offset: int64(len(large))}}, 100)
+	if c := a.fetch(s, ds, o.ID, ends...); len(c.Contents) != 1 {
+		t.Errorf("one request has made the leader read the file %d times", len(c.Contents))
+	}
+
+	neighbor := r.newAgent()
+	neighbor.enroll(r.newToken(1), "web2")
+	for name, thief := range map[string]*FakeAgent{"host": neighbor, "organization": r.enrollForeigner()} {
+		session, deliveries := thief.connect()
+		c := thief.fetch(session, deliveries, o.ID, wire.Missing{Digest: wire.Digest(large)})
+		if len(c.Contents) != 0 || c.Closed == "" {
+			t.Errorf("another %s gets %d contents of the order", name, len(c.Contents))
+		}
+	}
+
 	var secret string
 	r.update(func(tx *state.Tx) (err error) {
 		secret, err = state.PutContent(tx, r.org, []byte("another host's file"))
@@ -86,5 +88,17 @@ func TestLargeFilesAreSentOnRequest(t *testing.T) {
 
 	if c := fetch(wire.Missing{Digest: secret}); len(c.Contents) != 0 || c.Closed == "" {
 		t.Errorf("content that the order does not need: %+v", c)
+	}
+}
+
+// fetch requests contents of an order, and returns the response.
+func (a *FakeAgent) fetch(s *bus.Session, ds <-chan bus.Delivery, order string, missing ...wire.Missing) wire.Contents {
+	a.r.t.Helper()
+	a.send(s, wire.KindFetch, bus.TopicReply, wire.Fetch{Agent: a.id, Order: order, Missing: missing})
+	for {
+		var c wire.Contents
+		if a.open(a.nextMessage(ds).Body, wire.KindContents, &c) == nil {
+			return c
+		}
 	}
 }

@@ -212,6 +212,7 @@ func floodWithPendingKeys(t *testing.T, keys int) {
 				Name:       a.id,
 				SealingKey: sealing,
 				ReplyTo:    bus.EnrollReplyQueue(discovery.ID, a.id),
+				At:         time.Now(),
 			})
 			if err == nil {
 				err = s.Publish(r.ctx, bus.ExchangeEnroll, bus.KeyEnroll, false, body)

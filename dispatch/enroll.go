@@ -96,7 +96,7 @@ func (d *Dispatcher) commitEnrollment(ctx context.Context, req wire.Enroll) (*mo
 	return agent, err
 }
 
-// openEnroll verifies an enrollment and its reply queue.
+// openEnroll verifies an enrollment, its reply queue and its age.
 func openEnroll(data []byte, tokenID string, key ed25519.PublicKey) (wire.Enroll, error) {
 	e, err := wire.OpenEnroll(data, key)
 	if err != nil {
@@ -105,6 +105,12 @@ func openEnroll(data []byte, tokenID string, key ed25519.PublicKey) (wire.Enroll
 
 	if e.ReplyTo != bus.EnrollReplyQueue(e.Token, e.Agent) {
 		return e, fmt.Errorf("enrollment with token %s: invalid reply queue %.200q", tokenID, e.ReplyTo)
+	}
+
+	// A broker could otherwise bring a deleted agent back by replaying its request, for as long as the token lasts.
+	if time.Since(e.At).Abs() > bus.DefaultWindow {
+		return e, fmt.Errorf("enrollment with token %s: it is dated %s, so it is a replay or the machine's clock is wrong",
+			tokenID, e.At.Format(time.RFC3339))
 	}
 
 	return e, nil

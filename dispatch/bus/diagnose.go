@@ -248,7 +248,7 @@ func (p *probe) login(ctx context.Context) Check {
 		return Failed(err, "If the time is not "+p.Now().UTC().Format(time.RFC3339)+", "+setClock+". "+p.Unknown)
 	}
 
-	if skew := p.Now().Sub(brokerTime).Abs(); skew > defaultWindow {
+	if skew := p.Now().Sub(brokerTime).Abs(); skew > DefaultWindow {
 		return Failed(fmt.Errorf("%w: the clocks differ by %s", err, skew.Round(time.Minute)),
 			"The time of the bus is "+refused.time+"; "+setClock)
 	}

@@ -80,7 +80,8 @@ type PolicyOptions struct {
 	Now func() time.Time
 }
 
-const defaultWindow = 6 * time.Hour
+// DefaultWindow is how far the clock of a machine may be off when it logs in or enrolls.
+const DefaultWindow = 6 * time.Hour
 
 // Policy decides who may log in; Allow decides who may do what. Policy is safe for concurrent use. It keeps
 // the highest login counter of each agent in memory, so a login cannot be replayed while the process runs.
@@ -107,7 +108,7 @@ const repeatWindow = 15 * time.Second
 func NewPolicy(keys Keys, opts PolicyOptions) *Policy {
 	p := &Policy{keys: keys, window: opts.Window, now: opts.Now, last: make(map[string]lastLogin)}
 	if p.window == 0 {
-		p.window = defaultWindow
+		p.window = DefaultWindow
 	}
 
 	if p.now == nil {
