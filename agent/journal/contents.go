@@ -168,8 +168,8 @@ func (c *contents) apply(r record) error {
 }
 
 // applyState merges a state record into the journal's in-memory state. Such a record holds everything except orders and
-// messages, and is written by compaction, Resync and assignID. The counters and the fence (the position of the highest
-// accepted order) only ever rise.
+// messages, and is written by compaction and Resync. The counters and the fence (the position of the highest accepted
+// order) only ever rise.
 func (c *contents) applyState(r record) error {
 	if r.State == nil {
 		return fmt.Errorf("a state record without contents")

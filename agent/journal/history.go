@@ -3,8 +3,6 @@ package journal
 import (
 	"bytes"
 	"cmp"
-	"crypto/rand"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -126,21 +124,6 @@ func truncate(s string) string {
 	}
 
 	return strings.ToValidUTF8(s, "")
-}
-
-// assignID stores a new id if the journal has none. The history of finished orders starts at that point.
-func (j *Journal) assignID() error {
-	if j.contents.history.id != "" {
-		return nil
-	}
-
-	known := max(j.contents.history.highest, j.contents.fence.Sequence)
-	r := record{Kind: kindState, State: &state{Seen: j.contents.seen, ID: rand.Text(), Floor: known, Highest: known}}
-	if err := j.write(r, true); err != nil {
-		return fmt.Errorf("store the journal's id: %w", err)
-	}
-
-	return j.contents.apply(r)
 }
 
 // ID returns the random id of the journal, which changes if the journal is lost and created again.

@@ -88,36 +88,13 @@ func equalSyncStates(a, b wire.SyncState) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// A journal of an older agent has neither an id nor a history.
-func TestJournalWithoutIDGetsOne(t *testing.T) {
+func TestEachJournalKeepsItsOwnID(t *testing.T) {
 	dir := t.TempDir()
-	lines := []record{{Kind: kindBegin, Version: formatVersion}, {
-		Kind: kindState,
-		State: &state{
-			Fence:    Fence{Epoch: 1, Term: 2, Sequence: 7},
-			Sequence: 9,
-		},
-	}}
-
-	var data []byte
-	for _, r := range lines {
-		line, err := encode(r)
-		check(t, err)
-		data = append(data, line...)
-	}
-
-	check(t, os.WriteFile(filepath.Join(dir, FileName), data, 0o600))
 	j := open(t, dir, Options{})
 	id := j.ID()
-	if st := j.SyncState(0); id == "" || st.Floor != 7 || st.Highest != 7 || len(st.Orders) != 0 {
-		t.Errorf("id %q, %+v", id, st)
-	}
-
-	finish(t, j, 8, "o")
 	check(t, j.Close())
-	j = open(t, dir, Options{})
-	if st := j.SyncState(7); j.ID() != id || st.Floor != 7 || st.Highest != 8 || len(st.Orders) != 1 {
-		t.Errorf("opened again: id %q, %+v", j.ID(), st)
+	if again := open(t, dir, Options{}).ID(); id == "" || again != id {
+		t.Errorf("the id %q has become %q", id, again)
 	}
 
 	if another := open(t, t.TempDir(), Options{}); another.ID() == "" || another.ID() == id {

@@ -101,7 +101,7 @@ func Open(dir string, o Options) (*Journal, error) {
 
 // startFile prepares the opened file for appending. diskSize is its size on disk, and anything beyond j.size is an
 // incomplete record, which is cut off. An empty file gets its first record, with the format version and a new journal
-// id. An existing journal gets an id if it has none.
+// id.
 func (j *Journal) startFile(path string, diskSize int) error {
 	if int64(diskSize) > j.size {
 		j.log.Warn("removed the journal's last record, which was cut off", "file", path, "bytes", int64(diskSize)-j.size)
@@ -115,7 +115,7 @@ func (j *Journal) startFile(path string, diskSize int) error {
 	}
 
 	if j.size > 0 {
-		return j.assignID()
+		return nil
 	}
 
 	first := record{Kind: kindBegin, Version: formatVersion, ID: rand.Text()}
