@@ -261,6 +261,51 @@ func TestVaultOfRealisticSizeReachesHostsAndStaysHidden(t *testing.T) {
 	}))
 }
 
+func TestDevGetsNeitherProdsVaultNorThePassword(t *testing.T) {
+	t.Parallel()
+	p := newVaultProject(t)
+	p.encryptFiles(map[string]string{"prod.yml": "a: planted-prod\n"})
+	p.edit("muster.yaml", "environments:\n", "environments:\n  Prod: {settings: {vault: !vault "+vaultTree+"prod.yml}}\n")
+	hosts := p.start()
+	hosts.Settle()
+
+	dev := p.newUser("dev", "admin --env Dev")
+	link := p.file("link.yaml", "link: organizations/acme/environments/Prod/settings/vault")
+	for _, line := range []string{"setting set vault --host h00 --detach -f " + link, "setting show vault --env Prod"} {
+		out, errs, code := dev.run(line)
+		t.Logf("muster %s: exit %d: %s%s", line, code, out, errs)
+		if code == exitDone || hasPlanted(out+errs) {
+			t.Error("Dev's administrator was not refused")
+		}
+	}
+
+	// The host can fetch each task and each file of its changes.
+	hosts.Settle()
+	view := p.db.Local()
+	var received strings.Builder
+	for _, change := range state.List[model.Change](view, model.ChangesOf(hosts.IDs["h00"])) {
+		for _, task := range hosts.Row(change).Tasks {
+			received.Write(task.Want)
+			if task.Type != resourcetype.Playbooks {
+				continue
+			}
+
+			entries, err := state.DecodedContent[[]model.TreeEntry](view, hosts.Org, task.Content)
+			hosts.Must(err)
+			for _, digest := range resourcetype.PlaybookContents(*entries) {
+				content, _ := state.Content(view, hosts.Org, digest)
+				received.Write(content)
+			}
+		}
+	}
+
+	for text, want := range map[string]bool{"planted-dev": true, "planted-prod": false, p.password: false} {
+		if got := strings.Contains(received.String(), text); got != want {
+			t.Errorf("the host in Dev has received %s: %t", text, got)
+		}
+	}
+}
+
 func TestVaultFileAndItsSettingArePromotedTogether(t *testing.T) {
 	t.Parallel()
 	p := newVaultProject(t)
