@@ -126,6 +126,58 @@ func TestCommandsThatWouldLoseANewerFieldRefuse(t *testing.T) {
 	}
 }
 
+func TestCommandsThatEditOtherFieldsKeepANewerField(t *testing.T) {
+	t.Parallel()
+	const (
+		showGate    = "env show Dev -o jsonpath={.gates.maxHosts}"
+		showService = "app show web -o jsonpath={.services[0].enabled}"
+	)
+
+	for _, c := range []struct{ field, line, show string }{
+		{"maxHosts", "env edit Dev", showGate},
+		{"maxHosts", "env edit Dev --description y", showGate},
+		{"maxHosts", "drift mode enforce --env Dev", showGate},
+		{"gates", "env edit Dev", showGate},
+		{"gates", "env edit Dev -f FILE", showGate},
+		{"enabled", "app edit web --description y --detach", showService},
+		{"enabled", "app edit web --upload motd=FILE --detach", showService},
+		{"enabled", "drift mode enforce --app web --resource services/nginx", showService},
+	} {
+		sh := newShell(t).seed()
+		sh.ok("env gates Dev --max-hosts 2")
+		sh.editor(`sed -i 's/^description: x$/description: y/' "$1"`)
+		want := sh.ok(c.show)
+		index := sh.db.Local().Index()
+
+		server := sh.env["MUSTER_SERVER"]
+		sh.renameField(c.field, "newer", false)
+		sh.renameField("newer", c.field, true)
+		sh.ok(strings.Replace(c.line, "FILE", sh.file("new.yaml", "description: edited"), 1))
+		sh.env["MUSTER_SERVER"] = server
+
+		if sh.db.Local().Index() == index {
+			t.Errorf("%s has changed nothing", c.line)
+		}
+
+		if got := sh.ok(c.show); got != want || strings.TrimSpace(want) == "" {
+			t.Errorf("%s has changed %s from %q to %q", c.line, c.field, want, got)
+		}
+	}
+}
+
+func TestSiteWithANewerFieldIsRefused(t *testing.T) {
+	t.Parallel()
+	for _, declaration := range []string{
+		"newer: 1",
+		"environments: {Dev: {gates: {newer: 1}}}",
+		"applications: {a: {files: [{path: /a, content: a, newer: 1}]}}",
+	} {
+		e := newShell(t).writeSite("muster.yaml", "site: shop\n"+declaration)
+		e.ok("org create acme")
+		e.refuses("", exitUsage, "newer")
+	}
+}
+
 func TestCommandsThatDisplayANewerFieldWork(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
