@@ -1,15 +1,34 @@
 package api_test
 
 import (
+	"encoding/json"
 	"net/url"
 	"testing"
+	"time"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 func agentBinary(string) (version, digest string, err error) { return "2.0", "digest", nil }
+
+// An agent ends the trial of a binary that doesn't work after this time, and then reports the failure.
+func TestTrialOfANewAgentLastsTwoMinutesByDefault(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	var view model.ChangeView
+	s.call(s.admin, client.Op{Name: "host.machine.upgrade_agent", Params: host()}, &view)
+
+	change, _ := state.Get[model.Change](s.db.Local(), view.UUID)
+	var upgrade wire.Upgrade
+	err := json.Unmarshal(lookup.WithTasks(s.db.Local(), change).Tasks[0].Args, &upgrade)
+	if err != nil || upgrade.Trial != 2*time.Minute {
+		t.Errorf("the trial lasts %s: %v", upgrade.Trial, err)
+	}
+}
 
 func TestUpgradeIsAChangeThatReenrollmentCancels(t *testing.T) {
 	t.Parallel()

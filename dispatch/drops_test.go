@@ -5,9 +5,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // unreadableMessages returns what a later version might send in place of a valid message.
@@ -17,6 +19,17 @@ func unreadableMessages(agent string) map[string]string {
 		"kind":       `{"v":1,"kind":"later","key":"` + agent + `"}`,
 		"encryption": `{"v":1,"kind":"alert","key":"` + agent + `"}` + "\nsealed",
 	}
+}
+
+// failureOf returns the reason why a host has failed, or "" if it has another state.
+func (r *rig) failureOf(hostID string) string {
+	var host model.Host
+	document.SetOwnState(r.db.Local(), &host, hostID)
+	if host.State != model.HostError {
+		return ""
+	}
+
+	return host.Reason
 }
 
 func TestHostFailsWhileItsAgentDropsMessages(t *testing.T) {
@@ -42,8 +55,8 @@ func TestHostFailsWhileItsAgentDropsMessages(t *testing.T) {
 
 			time.Sleep(30 * time.Second)
 			const want = "can't read the cluster's messages; the agent has version test, and the cluster has version 0.2.0"
-			if problem := agents.Problem(r.db.Local(), m.host); !strings.Contains(problem, want) {
-				t.Errorf("after another %s, the problem is %q", name, problem)
+			if reason := r.failureOf(m.host); !strings.Contains(reason, want) {
+				t.Errorf("after another %s, the host's failure is %q", name, reason)
 			}
 
 			time.Sleep(time.Minute)
@@ -65,7 +78,7 @@ func TestHostFailsWhileTheClusterDropsItsMessages(t *testing.T) {
 			time.Sleep(10 * time.Second) // heartbeats are rate limited
 			a.send(session, wire.KindPresence, bus.TopicPresence, beat)
 			time.Sleep(r.heartbeat)
-			return agents.Problem(r.db.Local(), r.hostOf(a))
+			return r.failureOf(r.hostOf(a))
 		}
 
 		for name, message := range unreadableMessages(a.id) {

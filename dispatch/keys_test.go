@@ -198,6 +198,7 @@ func TestHostCatchesUpWhenItsDiskIsRestoredAfter400Days(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *rig) {
 		m := r.newMachine()
 		m.stop()
+		missed := m.queue("missed")
 		r.stopDispatch()
 		r.hub.Load().Close()
 		time.Sleep(400 * 24 * time.Hour)
@@ -210,6 +211,10 @@ func TestHostCatchesUpWhenItsDiskIsRestoredAfter400Days(t *testing.T) {
 		}
 
 		m.start()
+		if c := m.waitDone(missed); c.Failed() || m.runs("missed") != 1 {
+			t.Errorf("the change that the host had missed ran %d times: %+v", m.runs("missed"), c)
+		}
+
 		time.Sleep(time.Minute) // it replaces the keys that are due
 		m.stop()
 		m.dir = backup

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -241,6 +242,36 @@ func TestRunRetriesRefusedLogin(t *testing.T) {
 	b.keys.agents[a.id] = pub
 	b.keys.mu.Unlock()
 	must(t, receive(t, ended))
+}
+
+func TestRefusedLoginSuggestsReenrolling(t *testing.T) {
+	b, _ := newHubBroker(t, nil)
+	a := b.newAgent(t, "restored")
+	b.newAgent(t, a.id) // the cluster has a later key of this agent
+
+	var log strings.Builder
+	refusals := 0
+	errEnough := errors.New("enough")
+	c, err := bus.New(bus.Config{
+		URLs:       []string{b.agentURL},
+		Login:      a.login,
+		Log:        slog.New(slog.NewTextHandler(&log, nil)),
+		MinBackoff: time.Millisecond,
+		Refused: func(context.Context) error {
+			refusals++
+			if refusals > 1 {
+				return errEnough
+			}
+
+			return nil
+		},
+	})
+	must(t, err)
+
+	err = c.Run(t.Context(), func(context.Context, *bus.Session) error { return nil })
+	if !errors.Is(err, errEnough) || !contains(log.String(), "run muster agent reenroll") {
+		t.Errorf("got %v and the log:\n%s", err, &log)
+	}
 }
 
 func contains(s, part string) bool { return strings.Contains(s, part) }

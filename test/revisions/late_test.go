@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/core/change/delivery"
+	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -182,6 +183,30 @@ func TestStoppedReleaseStaysStoppedUnlessItIsCorrectedForAllHosts(t *testing.T) 
 			s.expectState(id, model.RolloutStopped)
 		})
 	}
+}
+
+func TestHostGetsTheReleasedStateAfter400Days(t *testing.T) {
+	const day = 24 * time.Hour
+
+	s := newShop(t)
+	s.setOffline(s.p3, true)
+	wait200Days := func() {
+		s.advance(200 * day)
+		_, err := delivery.NewChangeCleaner(s.db, delivery.ChangeRetention{Expiry: 7 * day}, nil).Expire(t.Context())
+		s.must(err)
+		_, _, err = new(rollout.Cleaner).DeleteOld(t.Context(), s.db)
+		s.must(err)
+		s.collectGarbage()
+	}
+
+	s.do(set(prod, "v", "v2"))
+	wait200Days()
+	s.do(setTemplate("web", "T2 ${v} ${w}"))
+	wait200Days()
+
+	s.expectUntouched(s.p3)
+	s.reconnect(s.p3)
+	s.expectFile("web", "T2 v2 w1", s.p3)
 }
 
 func TestHostCatchesUpInItsWindowAfterAnyAbsence(t *testing.T) {
