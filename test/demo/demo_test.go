@@ -115,6 +115,37 @@ func TestDemo(t *testing.T) {
 	waitForExit(t, dir)
 }
 
+func TestDemoNeedsNoRoot(t *testing.T) {
+	t.Parallel()
+	bin := testenv.Programs(t)
+
+	// Another user can reach neither the test's directories nor its programs.
+	dir := t.TempDir()
+	const prepare = `chmod 755 ..; chmod 777 .; mkdir -m 755 bin; install "$0" bin/demo; install "$1"/muster* bin`
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	copyPrograms := exec.Command("sh", "-ec", prepare, self, bin)
+	copyPrograms.Dir = dir
+	if out, err := copyPrograms.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+
+	cmd := exec.CommandContext(t.Context(), dir+"/bin/demo", "-bin", dir+"/bin", "-dir", dir)
+	cmd.Dir = dir
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + dir}
+	if os.Geteuid() == 0 {
+		const nobody = 65534
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
+	}
+
+	if out, err := cmd.CombinedOutput(); err != nil || !bytes.Contains(out, []byte("steps passed")) {
+		t.Errorf("it ended with %v:\n%s", err, out)
+	}
+}
+
 // TestDemoExitsWithStatus1WhenAgentFails runs the program with an agent that exits at once.
 func TestDemoExitsWithStatus1WhenAgentFails(t *testing.T) {
 	t.Parallel()

@@ -12,11 +12,17 @@ import (
 
 // TestPagesNameExistingTests checks the pages that support their claims with tests. Each row of a table with a column
 // for tests must name one, and each name must exist. A name that ends in dots stands for all tests with that prefix.
+// The README and the comparison name their tests in comments that start with "evidence:", next to each claim.
 func TestPagesNameExistingTests(t *testing.T) {
 	tests := testNames(t)
 	name := regexp.MustCompile(`\bTest[A-Z]\w*(\.\.\.)?`)
-	for page, atLeast := range map[string]int{"faults.md": 20, "security.md": 40} {
-		doc, err := os.ReadFile(filepath.Join("../..", "docs", "explanation", page))
+	for page, atLeast := range map[string]int{
+		"README.md":                      15,
+		"docs/get-started/comparison.md": 10,
+		"docs/explanation/faults.md":     20,
+		"docs/explanation/security.md":   40,
+	} {
+		doc, err := os.ReadFile(filepath.Join("../..", page))
 		if err != nil {
 			t.Fatal(err)
 		}
