@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -13,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/change/sites"
 	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -200,8 +202,9 @@ func finishSite(
 
 	isPartial := len(doc.Only) > 0
 	if !isPartial {
-		isApproved := c.gates.stored != nil && c.gates.stored.ApproverID != ""
-		mayDeploy := func(envID string) bool { return isApproved || at.grants.Throughout(envID).Has(model.PermDeploy) }
+		approver := model.Actor{UserID: cmp.Or(c.gates.stored, &model.StoredRequestRow{}).ApproverID}
+		grants := at.grants.Union(access.GrantsOf(tx, approver, at.org.ID))
+		mayDeploy := func(envID string) bool { return grants.Throughout(envID).Has(model.PermDeploy) }
 		if err := revision.MarkMerged(tx, at.org.ID, doc.Site, doc.Merged, mayDeploy); err != nil {
 			return nil, err
 		}

@@ -1,7 +1,9 @@
 package api_test
 
 import (
+	"crypto/rand"
 	"encoding/json"
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
@@ -148,5 +150,50 @@ func TestComparisonConfirmsNoGuess(t *testing.T) {
 		{"POST", "/organizations/other/_compare", withFile("listen ${port};\n"), 200, `"missing"`},
 		{"POST", inAcme + "/_compare", withFile("password hunter2"), 200, `"missing"`},
 		{"POST", siteApply, withFile("password hunter2"), 409, "lacks the content"},
+	})
+}
+
+func TestSiteCannotNameContentThatItHasNotSent(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	const other = "/organizations/other"
+	s.play([]exchange{{"POST", "/organizations/", `{"name": "other"}`, 201, ""}})
+	template := []byte("listen ${port};\n") // of acme
+	digest := state.Digest(template)
+	withEntry := func(entry, contents string) string {
+		return `{"site": "s", "contents": [` + contents + `], "objects": [{"type": "organization"},
+			{"type": "application", "name": "a", "document": {"format": 2, "trees": [{"name": "t", "path": "/srv/t"}]},
+			"trees": {"t": [{"path": "x", "digest": "` + digest + `", ` + entry + `}]}}]}`
+	}
+
+	const file = `"mode": 420`
+	s.play([]exchange{
+		{"POST", other + "/_apply", withEntry(file, ""), 409, "lacks the content"},
+		{"POST", other + "/_apply", withEntry(file, `"Zm9yZ2Vk"`), 409, "lacks the content"},
+		{"POST", other + "/_apply", withEntry(`"mode": 511, "link": "y"`, ""), 409, "lacks the content"},
+		{"POST", other + "/_apply", withEntry(file, string(model.ToJSON(template))), 200, ""},
+		{"DELETE", other, "", 204, ""},
+		{"GET", inAcme + "/applications/web/files/site.conf/content", "", 200, string(template)},
+	})
+}
+
+func TestContentOfASiteCountsTowardTheQuota(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	content := make([]byte, 512<<10)
+	_, _ = rand.Read(content) // it never fails
+	s.quota(fmt.Sprintf(`{"bytes": %d}`, state.StoredBytes(s.db.Local(), s.orgID("acme"))+1<<20))
+
+	declare := func(name string) string {
+		content[0]++
+		return `{"site": "` + name + `", "contents": [` + string(model.ToJSON(content)) + `], "objects": [
+			{"type": "organization"},
+			{"type": "application", "name": "` + name + `", "document": {"format": 2, "files": [{"name": "f", "path": "/f"}]},
+			"files": {"files/f": "` + state.Digest(content) + `"}}]}`
+	}
+
+	s.play([]exchange{
+		{"POST", siteApply, declare("first"), 200, ""},
+		{"POST", siteApply, declare("second"), 403, "quota for bytes"},
 	})
 }

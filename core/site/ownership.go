@@ -50,18 +50,11 @@ func (c *Comparison) planOwnership(local, server *Tree) {
 	c.next.Generated = local.all().generatedSettings()
 	maps.Copy(c.next.Fields, c.record.Fields)
 
-	edited := set{}
-	for _, d := range c.differences {
-		for _, f := range d.Fields {
-			edited[path.Join(d.Path, cmp.Or(f.list, f.Name))] = true
-		}
-	}
-
 	var conflicts []string
 	inSite := local.byPath()
 	for _, o := range server.Objects {
 		conflicts = append(conflicts, c.claim(o, inSite[o.home])...)
-		c.claimFields(o, inSite[o.home], edited)
+		c.claimFields(o, inSite[o.home])
 	}
 
 	if len(conflicts) > 0 && !c.request.TakeOver {
@@ -126,9 +119,9 @@ func (c *Comparison) claim(server, local *Object) (conflicts []string) {
 	return conflicts
 }
 
-// claimFields is like claim for the fields of an object. edited has the paths of the fields that the apply writes, and
-// for which it therefore checks the permissions.
-func (c *Comparison) claimFields(server, local *Object, edited set) {
+// claimFields is like claim for the fields of an object. Anyone may claim an empty field by filling it, because
+// clearing it then only undoes that. Other edits don't count, because they may need less permission than clearing does.
+func (c *Comparison) claimFields(server, local *Object) {
 	id := idIn(server.Doc)
 	if local == nil {
 		delete(c.next.Fields, id)
@@ -137,7 +130,8 @@ func (c *Comparison) claimFields(server, local *Object, edited set) {
 
 	mayClaim := c.mayChange(server) && c.mayDeploy(server)
 	c.recordFields(local, slices.DeleteFunc(local.declaredFields(), func(key string) bool {
-		return !mayClaim && !edited[path.Join(local.home, key)] && !slices.Contains(c.record.Fields[id], key)
+		isFilled := isEmpty(server.Doc.Get(key)) && !isEmpty(local.Doc.Get(key))
+		return !mayClaim && !isFilled && !slices.Contains(c.record.Fields[id], key)
 	}))
 }
 
