@@ -194,7 +194,7 @@ func showSettingOrigin(c *call, r state.Reader, at scope) (any, error) {
 	}
 
 	// canSee(owner, secret) reports whether the caller may see an owner's ordinary settings, or its secret ones.
-	canSee := c.sees(r, at)
+	canSee := c.shows(r, at)
 	switch source := origin.Source; {
 	case source.Owner.ID == "":
 		// The value is a parameter's default or has references. It may depend on other settings, so let Explain mask it.
@@ -204,11 +204,8 @@ func showSettingOrigin(c *call, r state.Reader, at scope) (any, error) {
 		return origin, err
 	case !canSee(source.Owner, false):
 		origin.Value = nil
-	case !source.Secret:
+	case canSee(source.Owner, source.Secret):
 		// There is nothing to hide.
-	case canSee(source.Owner, true):
-		// The secret is returned unmasked, so the read must be audited.
-		c.showsSecret = true
 	// The whole value is secret, and the caller did not ask for a mask in its place.
 	case origin.Secrecy.Whole() && !c.flag("obfuscate", false):
 		return nil, errForbidden()

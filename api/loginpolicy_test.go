@@ -657,3 +657,65 @@ func TestLoggingOutEndsSignInCodes(t *testing.T) {
 	guest.expect(401, "", "POST", "/login/token", `{"code": "`+forCLI+`", "verifier": "`+verifier+`"}`)
 	guest.expect(401, "", "POST", "/login/code", forBrowser)
 }
+
+// A secret can come from another setting or level than the one in the path.
+func TestSecretFromElsewhereNeedsARecentLoginAndIsAudited(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	clock := s.clock()
+	s.do("POST", web1+"/applications/", `{"application": "web"}`)
+	s.do("POST", inAcme+"/settings/", `{"key": "token", "value": "hunter2", "schema": {"type": "string", "secret": true}}`)
+	s.do("POST", web1+"/settings/", `{"key": "port", "value": {"$setting": "token"}}`)
+	for _, name := range []string{"sam", "rita"} {
+		s.user(name, model.GroupSecretReaders, "acme")
+		s.totp(name)
+	}
+
+	s.join("rita", model.GroupReadonly, "acme/Dev/web1")
+	s.requireMFA(clock)
+
+	const installed = web1 + "/applications/web"
+	reads := [][3]string{
+		{"GET", installed + "/origin-settings/port"},
+		{"GET", installed + "/settings/port/explain"},
+		{"GET", web1 + "/settings/token/explain"},
+		{"POST", web1 + "/_preview", `{"template": "${token}"}`},
+	}
+
+	for _, name := range []string{"sam", "rita"} {
+		session := s.logIn(clock, name)
+		for _, read := range reads {
+			before := len(s.logOf("acme"))
+			session.expect(200, "hunter2", read[0], read[1], read[2])
+			if len(s.logOf("acme")) == before {
+				t.Errorf("%s has read %s without an audit record", name, read[1])
+			}
+		}
+
+		clock.add(16 * time.Minute)
+		for _, read := range reads {
+			session.expect(401, `"reauthenticate"`, read[0], read[1], read[2])
+			session.expect(200, model.MaskText, read[0], read[1]+"?obfuscate=true", read[2])
+		}
+	}
+}
+
+func TestComparisonConfirmsNoGuessToAnOldLogin(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	clock := s.clock()
+	const setting = `{"key": "token", "value": "hunter2", "schema": {"secret": true}}`
+	s.do("POST", inAcme+"/settings/", setting)
+	s.user("sam", model.GroupSecretReaders, "acme")
+	s.totp("sam")
+	pat := s.requireMFA(clock)
+	sam := s.logIn(clock, "sam")
+
+	const guess = `{"site": "s", "objects": [{"type": "organization", "document": {"settings": [` + setting + `]}}]}`
+	sam.expect(200, "", "POST", inAcme+"/_compare", guess)
+	clock.add(16 * time.Minute)
+	sam.expect(401, `"reauthenticate"`, "POST", inAcme+"/_compare", guess)
+
+	// An old session can still deploy.
+	pat.expect(200, "", "POST", siteApply, guess)
+}

@@ -109,11 +109,10 @@ func previewTemplate(c *call, view *state.View, _ scope) (any, error) {
 			options = freemarker.Options{Start: doc.Delimiter.Start, End: doc.Delimiter.End}
 		}
 
+		// If secrets are not masked, the output may contain them and the read must be audited.
+		c.showsSecret = c.revealsSecrets(at)
 		b, err := plan.Preview(r, at.org.ID, at.host.ID, doc.Application, doc.Context,
-			doc.Template, options, c.sees(r, at), previewBoot(c, r, at))
-
-		// If secrets were not masked, the output may contain them and the read must be audited.
-		c.showsSecret = !c.showOptions(at.permissions).Obfuscate && at.permissions.Has(model.PermSecrets)
+			doc.Template, options, c.shows(r, at), previewBoot(c, r, at))
 		return raw(b), err
 	})
 

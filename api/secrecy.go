@@ -99,6 +99,16 @@ func (c *call) sees(r state.Reader, at scope) resolve.See {
 	return at.sees(r, c.maskSecrets || (c.endpoint.secrets != noSecrets && c.flag("obfuscate", false)))
 }
 
+// shows is like sees, for a response that contains the values that it asks about. Allowing a secret makes the request a
+// read of secrets, whichever link, reference or level the value comes from.
+func (c *call) shows(r state.Reader, at scope) resolve.See {
+	see := c.sees(r, at)
+	return func(o model.Owner, secret bool) bool {
+		c.showsSecret = c.showsSecret || (secret && see(o, true))
+		return see(o, secret)
+	}
+}
+
 // sees returns a function that reports which settings the caller's permissions allow it to see. If masked is true, no
 // secret is visible.
 func (at scope) sees(r state.Reader, masked bool) resolve.See {

@@ -152,17 +152,15 @@ func settingResponse(c *call, r state.Reader, at scope, doc model.Setting, err e
 // out owners that the caller may not read.
 func explainSetting(c *call, r state.Reader, at scope) (any, error) {
 	state.Admit(r, at.owner.OrgID)
-	see := c.sees(r, at)
-	e, err := plan.Explain(r, at.owner, c.params["key"], see)
+	e, err := plan.Explain(r, at.owner, c.params["key"], c.shows(r, at))
 	if err == nil && c.flag("check_use", false) && at.grants.At("", "").Has(model.PermView) {
 		key := at.owner.BaseKey(e.Key)
-		if keys, all := plan.OtherKeys(r, at.owner, e.Key, see); all && !slices.Contains(keys, key) {
+		if keys, all := plan.OtherKeys(r, at.owner, e.Key, c.sees(r, at)); all && !slices.Contains(keys, key) {
 			e.Unused = true
 			e.Similar = typo.Nearest(key, keys)
 		}
 	}
 
-	c.showsSecret = e.Secret && c.revealsSecrets(at)
 	return e, err
 }
 
@@ -170,15 +168,13 @@ func explainSetting(c *call, r state.Reader, at scope) (any, error) {
 func explainSettings(c *call, r state.Reader, at scope) (any, error) {
 	state.Admit(r, at.owner.OrgID)
 	var all []model.Explanation
-	explain := plan.Explainer(r, at.owner, c.sees(r, at))
+	explain := plan.Explainer(r, at.owner, c.shows(r, at))
 	for _, key := range visibleKeys(r, at) {
 		e, err := explain(key)
 		if err != nil && model.CodeOf(err) != model.NotFound {
 			return nil, err
 		}
 
-		c.showsSecret = c.showsSecret ||
-			(e.Secret && c.revealsSecrets(at))
 		all = append(all, e)
 	}
 

@@ -61,7 +61,13 @@ func siteOrganization(c *call, r state.Reader, at scope, viewer caller) site.Org
 			return nil, err
 		}
 
-		return sub.endpoint.read(sub, r, at)
+		// A comparison would confirm guesses at the secrets. Whoever can deploy here can learn them with any login.
+		doc, err := sub.endpoint.read(sub, r, at)
+		if err != nil || !sub.showsSecret || at.permissions.Has(model.PermDeploy) {
+			return doc, err
+		}
+
+		return doc, viewer.checkRecentLogin(r, at.org.ID)
 	}
 
 	return org
