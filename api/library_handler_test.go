@@ -105,3 +105,39 @@ func TestRoleCopiesTheLibraryApplicationsThatItNames(t *testing.T) {
 		{"GET", copies + "base", "", 200, `"edited":false`},
 	})
 }
+
+// An author can write any digest into copyOf, also in a clone that no host has.
+func TestLibraryDigestConfirmsNoGuess(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	s.user("eve", model.GroupAuthors, "acme")
+	for name, source := range map[string]string{
+		"default":  "parameters: [{key: token, value: SECRET, schema: {secret: true}}]",
+		"password": "users: [{name: shop, password: $6$salt$SECRET}]",
+	} {
+		version := func(secret string) model.Application {
+			app, _ := library.Get("redis")
+			app.Source = "format: 2\n" + strings.Replace(source, "SECRET", secret, 1)
+			doc, err := app.Document()
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			return doc
+		}
+
+		original := version("hunter2")
+		original.Name = name
+		original.CopyOf = ""
+		s.do("POST", inAcme+"/applications/", string(model.ToJSON(original)))
+
+		clone := name + "-clone"
+		s.act("eve", "PUT", inAcme+"/applications/"+name+"/_clone?name="+clone, "")
+		for _, guess := range []string{"hunter2", "hunter3"} {
+			s.act("eve", "PUT", inAcme+"/applications/"+clone, `{"copyOf": "`+version(guess).CopyOf+`"}`)
+			if a := s.act("eve", "GET", copies+clone, ""); !strings.Contains(a.body, `"edited":true`) {
+				t.Errorf("the %s %s: %d %s", name, guess, a.status, a.body)
+			}
+		}
+	}
+}

@@ -45,7 +45,14 @@ func Origin(doc *model.Application) (app Application, outdated bool, err error) 
 
 // IsEdited reports whether a copy has been changed since it was taken from the library. doc must include its file
 // contents and unmasked defaults.
-func IsEdited(doc *model.Application) bool { return !strings.HasSuffix(doc.CopyOf, "@"+digest(doc)) }
+func IsEdited(doc *model.Application) bool {
+	// The library has no secrets. Any author can set CopyOf, so comparing a digest of one would confirm a guess.
+	hasSecret := doc.HasLiteralPassword() || slices.ContainsFunc(doc.Parameters, func(p model.Parameter) bool {
+		return len(model.ParseSecrecy(p.Schema).Texts(p.Value)) > 0
+	})
+
+	return hasSecret || !strings.HasSuffix(doc.CopyOf, "@"+digest(doc))
+}
 
 // Diff returns a unified diff from a copy with its contents to the library's document, or "". Masked defaults are not
 // compared.
@@ -65,9 +72,10 @@ func Diff(have, want model.Application) string {
 	return udiff.Unified("organization", "library", text(&have), text(&want))
 }
 
+// digest identifies a version. A site's lock relies on it, so nobody must be able to find an edit that keeps it.
 func digest(doc *model.Application) string {
 	sum := sha256.Sum256(model.ToJSON(editableFields(doc)))
-	return fmt.Sprintf("%x", sum[:8])
+	return fmt.Sprintf("%x", sum[:16])
 }
 
 // editableFields returns, as decoded JSON, the fields of an application that are compared to find out whether an

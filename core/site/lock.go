@@ -127,6 +127,12 @@ func (c *Comparison) keepLockedCopies(site, server *Tree) error {
 			}
 		case locked == o.copiedDigest():
 		case locked == current.copiedDigest() && !c.isEdited(current):
+			// Any author can make an application look like another version from the library.
+			if o.lock.Digest == "" {
+				c.warn("%s has no entry in %s, so it keeps the server's version, which is not this program's: "+
+					"review it with muster library upgrade %s --dry-run", o.Title(), LockFile, o.name)
+			}
+
 			o.Contents = current.Contents
 			o.Doc = current.Doc.Clone()
 

@@ -99,6 +99,18 @@ func TestApplyKeepsTheServersCopyWhenTheLibraryDiffers(t *testing.T) {
 	}
 }
 
+// Any author can make an application look like another version from the library.
+func TestPlanWarnsOfAServersCopyThatNoLockVouchesFor(t *testing.T) {
+	t.Parallel()
+	e, _ := shopWithOldExporter(t)
+	const warning = "has no entry in muster.lock"
+	e.expect("plan "+e.folder, exitDone, warning)
+	e.expect("apply "+e.folder+" --detach", exitDone, warning)
+	if out, errs, _ := e.run("plan " + e.folder); strings.Contains(out+errs, warning) {
+		t.Errorf("the plan warns although the version is locked: %s%s", out, errs)
+	}
+}
+
 func TestEntriesThatApplyHasAddedLeaveTheCheckoutClean(t *testing.T) {
 	t.Parallel()
 	e, _ := shopWithOldExporter(t)
