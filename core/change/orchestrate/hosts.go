@@ -188,6 +188,7 @@ func relocateHost(tx *state.Tx, old, h *model.HostRow) error {
 	if a, ok := state.Find[model.Agent](tx, model.AgentOfHost(h.ID)); ok && h.EnvID() != old.EnvID() {
 		a, _ := state.Edit[model.Agent](tx, a.ID)
 		a.EnvID = h.EnvID()
+		a.Ephemeral = "" // its token has passed only the permissions and gates of the old environment
 		if err := state.Put(tx, a); err != nil {
 			return err
 		}

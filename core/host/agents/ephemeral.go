@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -76,12 +77,16 @@ func isKept(r state.Reader, host *model.HostRow) bool {
 		return true
 	}
 
-	// A host list adapts to the loss of a host, but a link would break the hosts that read it.
-	linksToHost := func(setting *model.SettingRow) bool {
+	// A host list adapts to the loss of a host, but a link would break the hosts that read it. An environment that waits
+	// for a promotion may have a link that the latest state lacks.
+	isTarget := func(version state.Reader) bool { return isLinkTarget(version, host) }
+	return lookup.SiteOf(r, host.OrgID, host.ID) != "" || slices.ContainsFunc(revision.Versions(r, host.OrgID), isTarget)
+}
+
+func isLinkTarget(r state.Reader, host *model.HostRow) bool {
+	links := state.List[model.SettingRow](r, model.LinksOf(host.OrgID))
+	return slices.ContainsFunc(links, func(setting *model.SettingRow) bool {
 		target, err := model.ParseLink(setting.Link)
 		return err == nil && target.Host == host.Name && target.Environment == lookup.EnvironmentName(r, host.EnvID())
-	}
-
-	return lookup.SiteOf(r, host.OrgID, host.ID) != "" ||
-		slices.ContainsFunc(state.List[model.SettingRow](r, model.LinksOf(host.OrgID)), linksToHost)
+	})
 }

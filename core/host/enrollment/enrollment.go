@@ -219,7 +219,11 @@ func enrollWith(tx *state.Tx, token *model.EnrollToken, request Enrollment) (*mo
 		SealingKey: request.SealingKey,
 		TokenID:    request.TokenID,
 		Enrolled:   tx.Now(),
-		Ephemeral:  token.Ephemeral,
+	}
+
+	// A machine must not be able to have someone else's host deleted by taking its name.
+	if !existed {
+		agent.Ephemeral = token.Ephemeral
 	}
 
 	// If a restore has lost a key rotation, the token trusts newer keys than the organization has. Rotate past them.

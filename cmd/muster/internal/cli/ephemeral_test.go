@@ -24,21 +24,25 @@ func newAutoscaled(t *testing.T, hosts int) *autoscaled {
 	t.Helper()
 	e, site := shop(t, 1, "roles.yaml", "web: {hosts: '*', applications: [web]}")
 	e.ok("token create --ephemeral 15m")
+	a := &autoscaled{exported: e, site: site, retirer: &rollout.Retirer{Store: e.db}}
 	for i := range hosts {
-		name := fmt.Sprint("e", i)
-		site.Names = append(site.Names, name)
-		site.Do(func(tx *state.Tx) error {
-			agent, err := enrollment.Enroll(tx, coretest.Enrollment("t1", name, name))
-			if err == nil {
-				site.IDs[name] = agent.HostID
-			}
-
-			return err
-		})
+		a.enroll(fmt.Sprint("e", i))
 	}
 
 	site.Settle()
-	return &autoscaled{exported: e, site: site, retirer: &rollout.Retirer{Store: e.db}}
+	return a
+}
+
+func (a *autoscaled) enroll(name string) {
+	a.site.Names = append(a.site.Names, name)
+	a.site.Do(func(tx *state.Tx) error {
+		agent, err := enrollment.Enroll(tx, coretest.Enrollment("t1", name, name))
+		if err == nil {
+			a.site.IDs[name] = agent.HostID
+		}
+
+		return err
+	})
 }
 
 func (a *autoscaled) disconnect(names ...string) {
@@ -189,4 +193,44 @@ func TestEphemeralHostThatSomeoneReliesOnIsKept(t *testing.T) {
 	a.site.Settle()
 	a.disconnect("e0", "e1", "e2", "e3", "e4", "e5")
 	a.after(60, "e5")
+}
+
+// The token's owner may have no permissions in the other environment, and needs no approval there.
+func TestHostThatMovesToAnotherEnvironmentIsNoLongerEphemeral(t *testing.T) {
+	t.Parallel()
+	a := newAutoscaled(t, 2)
+	a.ok("env create Prod")
+	a.ok("api PUT organizations/{org}/environments/Dev/hosts/e0 -f " + a.file("move.json", `{"environment": "Prod"}`))
+	a.site.Settle()
+	a.disconnect("e0", "e1")
+	a.after(60, "e1")
+}
+
+func TestMachineCannotHaveAnExistingHostRetiredByTakingItsName(t *testing.T) {
+	t.Parallel()
+	a := newAutoscaled(t, 1)
+	a.ok("host create db")
+	a.enroll("db")
+	a.site.Settle()
+	a.disconnect("e0", "db")
+	a.after(60, "e0")
+}
+
+// Otherwise a machine in Dev could change the hosts of a gated environment by going offline.
+func TestEphemeralHostIsKeptUntilTheRemovalOfALinkIsPromoted(t *testing.T) {
+	t.Parallel()
+	a := newAutoscaled(t, 2)
+	a.ok("setting set port=82 --host e0 --detach")
+	const link = `{"key": "upstream", "link": "organizations/acme/environments/Dev/hosts/e0/settings/port"}`
+	a.ok("api POST organizations/{org}/settings -f " + a.file("link.json", link))
+	a.site.Settle()
+	a.ok("api POST organizations/{org}/environments -f " + a.file("prod.json", `{"name": "Prod", "promoteFrom": "Dev"}`))
+	a.ok("api DELETE organizations/{org}/settings/upstream")
+	a.site.Settle()
+	a.disconnect("e0", "e1")
+	a.after(60, "e1")
+
+	a.ok("promote Prod --yes --detach")
+	a.site.Settle()
+	a.after(16, "e0 e1")
 }
