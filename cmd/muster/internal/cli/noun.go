@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/url"
 	"reflect"
 	"slices"
@@ -252,9 +253,13 @@ func (n noun) editObject(s *session) error {
 	}
 
 	if s.text("file") != "" {
-		if err := n.resetMissingFields(s, op, doc); err != nil {
-			return err
-		}
+		err = n.resetMissingFields(s, op, doc)
+	} else if n.Name != "application" { // ComodIT's format may have any fields
+		err = n.checkReplacesKnownFields(s, op, doc)
+	}
+
+	if err != nil {
+		return err
 	}
 
 	// The file of an application also updates its files and parameters.
@@ -283,9 +288,8 @@ func (n noun) resetMissingFields(s *session, update client.Op, doc map[string]an
 		return nil
 	}
 
-	var current map[string]json.RawMessage
-	show := client.Op{Name: n.Route + ".show", Params: update.Params, Query: withParam(nil, "obfuscate")}
-	if err := s.cl.Direct().Call(s.ctx, show, &current); err != nil {
+	current, err := n.currentFields(s, update)
+	if err != nil {
 		return err
 	}
 
@@ -303,6 +307,24 @@ func (n noun) resetMissingFields(s *session, update client.Op, doc map[string]an
 	}
 
 	return nil
+}
+
+// checkReplacesKnownFields returns an error if an update would replace a field that has parts from a newer version.
+func (n noun) checkReplacesKnownFields(s *session, update client.Op, doc map[string]any) error {
+	current, err := n.currentFields(s, update)
+	if err != nil {
+		return err
+	}
+
+	maps.DeleteFunc(current, func(name string, _ json.RawMessage) bool { return doc[name] == nil })
+	return checkKnown("the "+n.Name, reflect.TypeOf(n.New()), model.ToJSON(current))
+}
+
+// currentFields returns the fields of the object that an update changes, with its secrets masked.
+func (n noun) currentFields(s *session, update client.Op) (fields map[string]json.RawMessage, err error) {
+	show := client.Op{Name: n.Route + ".show", Params: update.Params, Query: withParam(nil, "obfuscate")}
+	err = s.cl.Direct().Call(s.ctx, show, &fields)
+	return fields, err
 }
 
 // emptyValue returns the JSON value that resets a field of a type.

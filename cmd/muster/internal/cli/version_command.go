@@ -60,15 +60,20 @@ func serverVersion(s *session) (string, error) {
 // decodeKnown decodes a response that the command is going to store or send back. It refuses the fields of a newer
 // server, which T would lose. title names the response in that error.
 func decodeKnown[T any](title string, response []byte) (value T, err error) {
-	doc, err := ordered.Decode(response)
-	if err != nil {
-		return value, fmt.Errorf("reading %s: %w", title, err)
-	}
-
-	if err := spec.CheckKnownFields(title, reflect.TypeFor[T](), doc); err != nil {
+	if err := checkKnown(title, reflect.TypeFor[T](), response); err != nil {
 		return value, err
 	}
 
 	err = json.Unmarshal(response, &value)
 	return value, err
+}
+
+// checkKnown returns an error if a response has a field that the type t lacks.
+func checkKnown(title string, t reflect.Type, response []byte) error {
+	doc, err := ordered.Decode(response)
+	if err != nil {
+		return fmt.Errorf("reading %s: %w", title, err)
+	}
+
+	return spec.CheckKnownFields(title, t, doc)
 }

@@ -108,12 +108,14 @@ func TestCommandsThatWouldLoseANewerFieldRefuse(t *testing.T) {
 	for _, c := range []struct{ field, line, path string }{
 		{"maxHosts", "export DIR", "gates.newer"},
 		{"maxHosts", "env gates Dev --approval-above 5", "newer"},
+		{"maxFailures", "env edit Dev --batch 5", "waves.newer"},
 		{"enabled", "export DIR", "services.newer"},
 		{"enabled", "app edit web", "services.newer"},
 		{"contents", "export DIR", "newer"},
 	} {
 		sh := newShell(t).seed()
 		sh.ok("env gates Dev --max-hosts 2")
+		sh.ok("env edit Dev --batch 2 --max-failures 2")
 		sh.editor(`echo 'description: edited' >>"$1"`)
 		sh.renameField(c.field, "newer", false)
 
