@@ -30,6 +30,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          fetch-depth: 0 # the part upgrade builds the previous release
       - uses: actions/setup-go@v5
         with:
           go-version: "1.26"

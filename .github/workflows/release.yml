@@ -30,9 +30,16 @@ jobs:
             exit 1
           fi
 
-  draft:
+  upgrade:
     if: github.event_name == 'push'
     needs: ci
+    uses: ./.github/workflows/lab.yml
+    with:
+      arguments: test-full PART=upgrade
+
+  draft:
+    if: github.event_name == 'push'
+    needs: upgrade
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     environment: release # holds the keys, and can require an approval

@@ -215,6 +215,12 @@ func fullParts() []part {
 			tests:   []selector{lab("./test/e2e", "TestRelease*")},
 		},
 		{
+			name:    "upgrade",
+			summary: "nodes, agents and command lines of the previous release, upgraded to today's source",
+			setup:   []string{"git"},
+			tests:   []selector{load("./test/torture", "TestUpgrade*", "Test*Versions*")},
+		},
+		{
 			name:    "services",
 			summary: "all other lab tests: RabbitMQ, HAProxy, mail, OpenID, S3, SOPS, Prometheus, full disks",
 			setup:   []string{setupLab, "zsh fish", "--conda osv-scanner sops"},

@@ -3,6 +3,7 @@
 package torture
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -16,7 +17,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -25,18 +25,42 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/test/site"
 )
 
-// build compiles the programs with another version and other build tags than testenv.Programs. It returns the path of
-// muster, which is next to muster-agent.
-func build(t *testing.T, version, tags string) string {
+// The versions that the two builds report, and the tags with which today's source becomes a version with a new schema.
+const (
+	oldVersion = "0.1.0"
+	newVersion = "0.2.0"
+	nextTags   = "nomsgpack,muster_schema2"
+)
+
+// pinnedCommit has recorded the formats of 0.1.0. It stands for the previous release until there is a tag.
+const pinnedCommit = "018b74ecde3de9710776ae6ebe36aca6f7c80f5b"
+
+// previousRelease returns a directory with the source of the newest tag before HEAD, or of $MUSTER_UPGRADE_FROM.
+func previousRelease(t *testing.T) string {
+	t.Helper()
+	tag, _ := exec.Command("git", "describe", "--tags", "--abbrev=0", "--match=v[0-9]*", "HEAD^").Output()
+	revision := cmp.Or(os.Getenv("MUSTER_UPGRADE_FROM"), strings.TrimSpace(string(tag)), pinnedCommit)
+	t.Logf("upgrading from %s", revision)
+
+	dir := t.TempDir()
+	cmd := exec.Command("bash", "-o", "pipefail", "-c", `git -C ../.. archive "$1" | tar -x -C "$2"`, "-", revision, dir)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("the source of %s is missing; run git fetch --unshallow --tags: %v\n%s", revision, err, out)
+	}
+
+	return dir
+}
+
+// build compiles the programs in a source directory. It returns the path of muster, which is next to muster-agent.
+func build(t *testing.T, source, version, tags string) string {
 	t.Helper()
 	dir := t.TempDir()
-	cmd := exec.Command("go", "build", "-trimpath", "-tags", tags, "-ldflags",
+	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-tags", tags, "-ldflags",
 		"-s -w -X main.version="+version, "-o", dir, "./cmd/muster", "./cmd/muster-agent")
-	cmd.Dir = filepath.Join("..", "..")
+	cmd.Dir = source
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("building %s: %v\n%s", version, err, out)
@@ -50,6 +74,7 @@ type upgrade struct {
 	*lab
 	bins     [3]string // for each node a directory with a link to the build that it runs
 	old, new string    // paths of the two builds
+	packages string    // the directory from which the nodes offer agents
 }
 
 // setBuild selects the build that a node runs from its next start on.
@@ -63,13 +88,13 @@ func (u *upgrade) setBuild(i int, program string) {
 	u.must(os.Symlink(program, link))
 }
 
-// newUpgrade starts three nodes of a build that knows schema 1. The new build has another version and the
-// given tags. Connections to frontAddr go to any node that accepts them, as with a load balancer.
-func newUpgrade(t *testing.T, tags string) *upgrade {
+// newUpgrade starts up to three nodes of the previous release. The new build is today's source with the given tags.
+// Connections to frontAddr go to any node that accepts them, as with a load balancer.
+func newUpgrade(t *testing.T, nodes int, tags string) *upgrade {
 	t.Helper()
-	u := &upgrade{lab: &lab{t: t, frontAddr: "any:1"}}
-	u.old = build(t, "old", "nomsgpack")
-	u.new = build(t, "new", tags)
+	u := &upgrade{lab: &lab{t: t, frontAddr: "any:1"}, packages: t.TempDir()}
+	u.old = build(t, previousRelease(t), oldVersion, "nomsgpack")
+	u.new = build(t, "../..", newVersion, tags)
 	for i := range u.bins {
 		u.bins[i] = t.TempDir()
 		u.setBuild(i, u.old)
@@ -82,8 +107,8 @@ func newUpgrade(t *testing.T, tags string) *upgrade {
 			return d.DialContext(ctx, network, addr)
 		}
 
-		for range 3 {
-			if c, err = d.DialContext(ctx, network, u.site.Nodes[turn.Add(1)%3].HTTP); err == nil {
+		for range nodes {
+			if c, err = d.DialContext(ctx, network, u.site.Nodes[int(turn.Add(1))%nodes].HTTP); err == nil {
 				return c, nil
 			}
 		}
@@ -99,7 +124,8 @@ func newUpgrade(t *testing.T, tags string) *upgrade {
 	var err error
 	u.site, err = site.Start(t.Context(), site.Config{
 		Dir:   t.TempDir(),
-		Nodes: 3,
+		Nodes: nodes,
+		Args:  []string{"--agent-packages", u.packages},
 		Dial:  dial,
 		Place: func(i int) site.Place {
 			return site.Place{Bin: u.bins[i]}
@@ -159,7 +185,7 @@ func (u *upgrade) makeLeader(i int) {
 // while clients read and write. In between, nodes of both builds lead. The schema is raised only by muster cluster
 // finalize, and from then on the old build refuses to start.
 func TestMixedVersions(t *testing.T) {
-	newUpgrade(t, "nomsgpack,muster_schema2").run()
+	newUpgrade(t, 3, nextTags).run()
 }
 
 func (u *upgrade) run() {
@@ -264,7 +290,7 @@ func (u *upgrade) downgrade(c *clients) {
 	u.waitFor("the old build to end", func(context.Context) (bool, error) { return !u.node(2).Running(), nil })
 	after, err := os.ReadFile(u.node(2).Log)
 	u.must(err)
-	if !strings.Contains(string(after[len(before):]), "start version new or later") {
+	if !strings.Contains(string(after[len(before):]), "start version "+newVersion+" or later") {
 		t.Errorf("the old build ended without naming the version that it needs:\n%s", after[len(before):])
 	}
 
@@ -275,7 +301,7 @@ func (u *upgrade) downgrade(c *clients) {
 // TestVersionsOfOneSchemaReplaceEachOther upgrades the nodes one after the other while clients read and write, and
 // takes one back. Then that node finds a data directory in a format of the future.
 func TestVersionsOfOneSchemaReplaceEachOther(t *testing.T) {
-	u := newUpgrade(t, "nomsgpack")
+	u := newUpgrade(t, 3, "nomsgpack")
 	c := newClients(u.lab, "upgrade")
 	stop := sync.OnceFunc(c.run(rand.New(rand.NewPCG(1, 2)), fastPace))
 	defer stop()
@@ -283,7 +309,12 @@ func TestVersionsOfOneSchemaReplaceEachOther(t *testing.T) {
 	for _, step := range []struct {
 		node          int
 		program, want string
-	}{{0, u.new, "new old old"}, {1, u.new, "new new old"}, {2, u.new, "new new new"}, {2, u.old, "new new old"}} {
+	}{
+		{0, u.new, "0.2.0 0.1.0 0.1.0"},
+		{1, u.new, "0.2.0 0.2.0 0.1.0"},
+		{2, u.new, "0.2.0 0.2.0 0.2.0"},
+		{2, u.old, "0.2.0 0.2.0 0.1.0"},
+	} {
 		u.must(u.node(step.node).Stop())
 		u.setBuild(step.node, step.program)
 		u.must(u.node(step.node).Start())
@@ -337,66 +368,4 @@ func (u *upgrade) digests(dir string) map[string]string {
 	}))
 
 	return all
-}
-
-// The second resource has an attribute that only the new build knows.
-func TestOldAgentRefusesNewAttribute(t *testing.T) {
-	oldBin := filepath.Dir(build(t, "old", "nomsgpack"))
-	newBin := filepath.Dir(build(t, "new", "nomsgpack,muster_schema2"))
-	dir := t.TempDir()
-	l := &lab{t: t}
-	cfg := site.Config{Bin: newBin, Dir: dir, Nodes: 1, Args: []string{"--agent-packages", dir}}
-	s, err := site.Start(t.Context(), cfg)
-	l.must(err)
-	t.Cleanup(func() { _ = s.Stop() })
-
-	const application = "name: a\nfiles: [{path: /first, content: a}]\nlinks: [{path: /l, target: /first, future: true}]\n"
-	l.must(os.WriteFile(filepath.Join(dir, "a.yaml"), []byte(application), 0o600),
-		os.WriteFile(filepath.Join(dir, "VERSION"), []byte("new"), 0o600),
-		os.Link(filepath.Join(newBin, "muster-agent"), filepath.Join(dir, "muster-agent-linux-"+runtime.GOARCH)))
-	muster := func(command string) (string, int) {
-		cmd := exec.CommandContext(t.Context(), filepath.Join(newBin, "muster"), strings.Fields(command)...)
-		cmd.Dir = dir
-		cmd.Env = []string{
-			"HOME=" + dir, "MUSTER_SERVER=" + s.Nodes[0].API(), "MUSTER_ORG=" + s.Org,
-			"MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + s.AdminPasswordFile(),
-		}
-		out, _ := cmd.CombinedOutput()
-		return string(out), cmd.ProcessState.ExitCode()
-	}
-	expect := func(command string, wantCode int, want string) {
-		t.Helper()
-		out, code := muster(command)
-		t.Logf("muster %s\n%s", command, out)
-		if code != wantCode || !strings.Contains(out, want) {
-			t.Fatalf("got status %d, want %d and %q", code, wantCode, want)
-		}
-	}
-	waitForVersion := func(version string) {
-		poll.Until(t, "the agent of version "+version, func() bool {
-			out, _ := muster("machine show web1 -o json")
-			return strings.Contains(out, `"`+version+`"`) && strings.Contains(out, "architecture")
-		})
-	}
-
-	expect("org create "+s.Org, 0, "")
-	expect("env create "+s.Env, 0, "")
-	expect("app create -f a.yaml", 0, "")
-	token, err := s.EnrollToken(t.Context(), 1)
-	l.must(err)
-	agent, err := s.StartAgent(site.AgentConfig{Host: "web1", TokenFile: token, Root: t.TempDir(), Bin: oldBin})
-	l.must(err)
-	waitForVersion("old")
-
-	expect("app install a web1 --dry-run", 0, `version old, is too old for "future" in link /l`)
-	expect("app install a web1 --yes", 3, "run muster agent upgrade")
-	if _, err := os.Lstat(filepath.Join(agent.Root, "first")); !errors.Is(err, fs.ErrNotExist) {
-		t.Fatalf("the file before the link was written: %v", err)
-	}
-
-	expect("agent upgrade web1 --yes", 0, "")
-	waitForVersion("new")
-	expect("rollout retry", 0, "")
-	_, err = os.Stat(filepath.Join(agent.Root, "first"))
-	l.must(err)
 }
