@@ -55,8 +55,10 @@ func newFleet(t *testing.T, nodes int, hosts ...string) *fleet {
 	token, err := f.site.EnrollToken(t.Context(), len(hosts))
 	f.must(err)
 	for _, host := range hosts {
+		bin := t.TempDir() // each agent replaces its own binary
+		f.must(os.Link(f.old+"-agent", filepath.Join(bin, "muster-agent")))
 		f.agents[host], err = f.site.StartAgent(site.AgentConfig{
-			Host: host, TokenFile: token, Root: t.TempDir(), Bin: filepath.Dir(f.old), Args: []string{"--simulate"},
+			Host: host, TokenFile: token, Root: t.TempDir(), Bin: bin, Args: []string{"--simulate"},
 		})
 		f.must(err)
 	}
