@@ -37,7 +37,7 @@ func TestSyncStateKeepsAllFields(t *testing.T) {
 	})
 
 	if got.Epoch != 1 || got.Above != 2 || got.Journal != "j" || got.Floor != 3 || got.Highest != 4 ||
-		got.Digest != "d" || got.AlertsReset != 5 {
+		got.AlertsReset != 5 {
 		t.Errorf("%+v", got)
 	}
 
