@@ -151,7 +151,7 @@ func TestRestoreRecreatesLaterChanges(t *testing.T) {
 
 	m.checkNewChangeRuns()
 	after, _ := state.Get[model.AgentSync](r.db.Local(), m.id)
-	if after.LastSequence != before.LastSequence+1 || after.Epoch != r.db.Local().Epoch() || after.Digest == "" {
+	if after.LastSequence != before.LastSequence+1 || after.Epoch != r.db.Local().Epoch() || after.Journal == "" {
 		t.Errorf("the agent's sync row was %+v and is %+v", before, after)
 	}
 
