@@ -76,7 +76,7 @@ func TestOutboxReadsNothingOfAgentsWhoseSyncRequestIsNotDue(t *testing.T) {
 		o.wg.Wait()
 	}
 
-	if cost := w.DB.Measure(round); len(o.outOfSync) != offline || cost.Reads["agent"] < offline {
+	if cost := w.DB.Measure(round); len(o.outOfSync) != offline || cost.Reads["agentsync"] < offline {
 		t.Fatalf("the first round for %d agents: %+v", len(o.outOfSync), cost)
 	}
 
@@ -85,7 +85,7 @@ func TestOutboxReadsNothingOfAgentsWhoseSyncRequestIsNotDue(t *testing.T) {
 	}
 
 	o.d.wakeOutbox("agent1")
-	if cost := w.DB.Measure(round); cost.Reads["agent"] == 0 || cost.Reads["agent"] > 5 {
+	if cost := w.DB.Measure(round); cost.Reads["agentsync"] == 0 || cost.Reads["agentsync"] > 5 {
 		t.Errorf("a round after one agent has connected: %+v", cost)
 	}
 }
