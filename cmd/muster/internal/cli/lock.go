@@ -60,6 +60,10 @@ func hasOnlyAddedLockEntries(s *session, c *comparison) bool {
 
 // upgradeLock implements "muster library upgrade" for the site in the current directory.
 func upgradeLock(s *session, org, name string) error {
+	// Nothing is sent, so there is neither an upgrade to confirm nor a host to wait for.
+	s.reported = true
+	s.isWaiting = false
+
 	tree, err := s.readSite(".", skipSecrets)
 	if err != nil {
 		return err

@@ -168,6 +168,10 @@ func TestLibraryUpgradeInASiteChangesOnlyTheLock(t *testing.T) {
 
 	e.prints("library upgrade node-exporter", exitDone, "OLD_ARGS", "commit it")
 	e.prints("library upgrade node-exporter", exitDone, "already has")
+	if out, errs, _ := e.run("library upgrade node-exporter"); strings.Count(out+errs, "\n") != 1 {
+		t.Errorf("it claims more than the state of the lock:\n%s%s", out, errs)
+	}
+
 	if changed := e.git("status", "--porcelain"); changed != "M muster.lock" || e.db.Local().Index() != index {
 		t.Errorf("the upgrade has written to the server, or has changed %q", changed)
 	}
