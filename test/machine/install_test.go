@@ -207,6 +207,8 @@ systemctl start muster-agent`)
 	r.sh("apt-get -qy install /root/new/muster-agent*.deb")
 	r.waitSh(login + "muster host show web1 -o wide | grep READY; " + connected)
 
+	r.refuseDowngrade()
+
 	// A node without its peers and an agent without a bus start, and feed their watchdogs.
 	r.write("/etc/muster/server.yaml", "{data: /var/lib/muster/new, advertise: 127.0.0.1, bootstrap-expect: 3, join: "+
 		"'127.0.0.1:8001,127.0.0.1:1,127.0.0.1:2', token-file: /etc/machine-id}")
@@ -224,6 +226,15 @@ systemctl start muster-agent`)
 	r.paste("apt-get -qqy purge muster muster-agent", 0, "data of the node were kept")
 	r.sh("rm -r /var/lib/muster; userdel muster")
 	r.expect(leftovers, "")
+}
+
+// refuseDowngrade checks that apt fails if the node doesn't start with the new package, and that it recovers.
+func (r *rig) refuseDowngrade() {
+	const record = "/var/lib/muster/cluster/node.json"
+	r.sh("printf 'join: 127.0.0.1:1\\ntoken-file: /etc/machine-id\\n' >>/etc/muster/server.yaml")
+	r.sh("cp " + record + ` /root; echo '{"schema": 99}' >` + record)
+	r.paste("apt-get -qqy install --allow-downgrades /root/old/muster_*.deb", 100, "does not start with this version")
+	r.sh("cat /root/node.json >" + record + "; apt-get -qy install /root/new/muster_*.deb; systemctl is-active muster")
 }
 
 // useRPMPackages installs into an empty root, where busybox runs the scripts of the packages.

@@ -134,7 +134,8 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 		return nil, errors.Join(err, m.http.Close())
 	}
 
-	if cfg.Join != "" && cfg.waiting != nil {
+	// A member waits for nobody here. It reports readiness later, so that systemd sees if it fails to start.
+	if cfg.Join != "" && !cfg.isMember() && cfg.waiting != nil {
 		cfg.waiting("Looking for the other nodes")
 	}
 
