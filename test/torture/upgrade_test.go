@@ -278,6 +278,30 @@ func TestUpgradeCanBeUndoneUntilItIsFinalized(t *testing.T) {
 			f.expect(f.old, "backup save muster.backup", 0, "")
 			f.expect(f.old, "backup verify muster.backup", 0, "")
 			f.expect(f.old, "host timeline web1", 0, "release")
+			if nodes == 1 {
+				f.returnAfterFinalizing()
+			}
 		})
 	}
+}
+
+// returnAfterFinalizing follows the help of cluster finalize.
+func (f *fleet) returnAfterFinalizing() {
+	node := f.node(0)
+	data := filepath.Join(node.Dir, "data")
+	f.restartNodes(f.new)
+	f.expect(f.new, "cluster finalize", 0, "The schema is now 2.")
+	f.expect(f.new, "cluster key export keys --clear --data "+data, 0, "")
+	before := f.files()
+
+	f.must(node.Stop(), os.Rename(data, data+".new"))
+	f.setBuild(0, f.old)
+	f.must(node.Start(), f.site.WaitReady(f.t.Context(), 0))
+	backups, _ := filepath.Glob(data + ".new/upgrade-backups/*") // the pattern is valid
+	f.expect(f.old, "backup restore "+backups[0]+" --key-file keys --yes", 0, "")
+	f.must(os.Rename(data+".new/admin-password", f.site.AdminPasswordFile()))
+
+	f.waitForOutput("host inspect web1 /etc/os-release", "simulated")
+	f.checkFiles(before, "the restore")
+	f.expect(f.old, "setting set release=restored --yes", 0, "1 changed")
 }

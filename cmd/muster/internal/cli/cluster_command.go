@@ -166,7 +166,9 @@ Until you run this command, the cluster stores only data that the previous versi
 you can downgrade any node. Afterward, the previous version refuses to start.
 
 All nodes must be healthy and upgraded. Each one first saves a backup in upgrade-backups in its data
-directory, which stays there until you delete it.`,
+directory, which stays there until you delete it. To return to the previous version afterward, start
+it with empty data directories, and restore that backup with your exported cluster key. You lose all
+changes since the backup.`,
 	}
 }
 
