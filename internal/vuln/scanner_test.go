@@ -27,14 +27,16 @@ func changelogRecords(t *testing.T, packages []patch.Package) (records []string)
 	seen := map[string]bool{}
 
 	// osv-scanner wrongly compares the binary version. That matters for the few sources whose binary packages have
-	// unrelated versions, such as lvm2, so they get no records.
+	// unrelated versions, such as lvm2, or all add an epoch, such as libbpf. They get no records.
+	hasSourceVersion := map[string]bool{}
 	for _, p := range packages {
+		hasSourceVersion[p.Source] = hasSourceVersion[p.Source] || strings.HasPrefix(p.Version, p.SourceVersion)
 		_, version, _ := strings.Cut(p.Version, ":")
 		seen[p.Source] = seen[p.Source] || (!strings.HasPrefix(p.Version, p.SourceVersion) && version != p.SourceVersion)
 	}
 
 	for _, p := range packages {
-		if seen[p.Source] {
+		if seen[p.Source] || !hasSourceVersion[p.Source] {
 			continue
 		}
 
