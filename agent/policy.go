@@ -30,7 +30,7 @@ func (a *Agent) handlePolicy(p wire.Policy) {
 		return
 	}
 
-	// The previous rules are no fallback, because the unknown field may restrict them. Only the pause is kept.
+	// The previous rules are not a fallback, because the unknown field may restrict them. Only the pause stays.
 	if p.Unknown != "" {
 		p.Digest = refusedDigest
 		p.Rules = &wire.Rules{PausedUntil: cmp.Or(p.Rules, &wire.Rules{}).PausedUntil}

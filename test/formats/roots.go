@@ -36,7 +36,7 @@ func namedFormats() map[string]string {
 		"wire/token":          "dispatch/wire.EnrollToken",
 		"wire/upgrade":        "dispatch/wire.Upgrade",
 
-		// What rows refer to, and the records of logs.
+		// The contents that rows refer to, and the records of logs.
 		"content/inputs":  "core/change/plan.manifest",
 		"content/repair":  "core/change/rollout.hostRepair",
 		"content/target":  "core/change/plan.Installation",
@@ -93,7 +93,7 @@ func namedFormats() map[string]string {
 		"inventory/sources":  "internal/resourcetype/patch.Sources",
 		"inventory/updates":  "internal/resourcetype/patch.Updates",
 
-		// What users' plugins read and write.
+		// The input and output of users' plugins.
 		"plugin/description": "agent/plugin.Description",
 		"plugin/request":     "agent/plugin.request",
 
@@ -121,7 +121,7 @@ func namedFormats() map[string]string {
 		"agent/standalone":    "agent/standalone.history",
 		"agent/step-note":     "agent.stepNote",
 
-		// What an agent has found on its machine, and restores when it releases a resource.
+		// The originals that an agent restores when it releases a resource.
 		"original/archives":    "agent/resource/archives.original",
 		"original/files":       "agent/resource/files.version",
 		"original/git":         "agent/resource/git.original",

@@ -157,7 +157,7 @@ func printStructs[T any](s *session, list []T, cols []output.Column) error {
 	return s.printList(output.Documents(list), cols)
 }
 
-// writeIndented writes each line of a text, such as a diff, after an indent and without its control characters.
+// writeIndented writes each line of text, such as a diff, after an indent and without its control characters.
 func writeIndented(b *strings.Builder, indent, text string) {
 	for line := range strings.Lines(text) {
 		b.WriteString(indent + output.OneLine(strings.TrimSuffix(line, "\n")) + "\n")
