@@ -63,6 +63,9 @@ func upgradeLock(s *session, org, name string) error {
 	// Nothing is sent, so there is neither an upgrade to confirm nor a host to wait for.
 	s.reported = true
 	s.isWaiting = false
+	if flag := s.firstPassed(append(deliveryFlags(), "force", "at", "emergency", "plan")); flag != "" {
+		return usagef("in a site, this changes only %s, so --%s would have no effect: omit it", site.LockFile, flag)
+	}
 
 	tree, err := s.readSite(".", skipSecrets)
 	if err != nil {

@@ -161,6 +161,7 @@ func TestLibraryUpgradeInASiteChangesOnlyTheLock(t *testing.T) {
 	index := e.db.Local().Index()
 
 	e.expect("library upgrade web", exitUsage, `doesn't take "web" from the library`)
+	e.expect("library upgrade node-exporter --batch 1", exitUsage, "--batch would have no effect")
 	e.prints("library upgrade node-exporter --dry-run", exitDone, "OLD_ARGS")
 	if e.lock() != before {
 		t.Errorf("a dry run has changed the lock:\n%s", e.lock())
