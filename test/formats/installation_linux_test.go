@@ -81,6 +81,12 @@ func checkInstallation(t *testing.T, i *Installation) {
 		}
 	}
 
+	for path := range before {
+		if after[path] == "" {
+			t.Errorf("%s is no longer rendered, so an upgrade would remove it from hosts", path)
+		}
+	}
+
 	// The agent must still watch its files, and the node must still have the secret.
 	secrets := filepath.Join(i.Root(Host), "etc/shop/secrets")
 	must(t, os.WriteFile(secrets, nil, 0o600))
@@ -92,7 +98,7 @@ func checkInstallation(t *testing.T, i *Installation) {
 	}
 }
 
-// The token has expired, so no host can enroll with it.
+// Tokens expire, so this test can only parse the recorded one instead of enrolling a host with it.
 func TestRecordedTokenIsRead(t *testing.T) {
 	t.Parallel()
 	forEachRelease(t, func(t *testing.T, release string) {
