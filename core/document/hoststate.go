@@ -84,6 +84,13 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 		doc.State = model.HostError
 		doc.Reason = problem
 		doc.Sync = cmp.Or(drift, model.SyncUnknown)
+
+		// The error of a failed change often explains the problem, as after an upgrade of the agent.
+		failed, _ := failedChanges(r, machine)
+		for _, change := range failed {
+			doc.Failed = append(doc.Failed, change.OrderNum)
+		}
+
 		return false
 	}
 

@@ -150,6 +150,15 @@ func TestHostSaysWhatFailed(t *testing.T) {
 	if !strings.Contains(doc.Reason, "; agent offline since ") {
 		t.Errorf("the failed host is offline: %s", doc.Reason)
 	}
+
+	w.Do(func(tx *state.Tx) error {
+		return agents.RecordPresence(tx, []agents.Transition{{AgentID: "a1", Up: true, Version: "1", Problem: "disk full"}})
+	})
+
+	doc = w.HostDoc(h)
+	if doc.Reason != "the agent cannot work: disk full" || len(doc.Failed) != 1 {
+		t.Errorf("the agent of the failed host has a problem: %s, failed changes %v", doc.Reason, doc.Failed)
+	}
 }
 
 func TestReasonNamesDriftByKind(t *testing.T) {

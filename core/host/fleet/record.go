@@ -275,7 +275,7 @@ func (rec *record) readStatus(r state.Reader) {
 
 	// Nothing will run until a user resumes the rollout, so "updating" would mislead, and hide failures and drift.
 	isHalted = isHalted && host.State == model.HostUpdating
-	if isHalted || len(host.Failed) > 0 {
+	if isHalted || (rec.idle && len(host.Failed) > 0) {
 		rec.failure = document.Failure(r, summary.UUID)
 	}
 
