@@ -406,7 +406,8 @@ func TestStreamsWorkWithRabbitMQOnceAgentsReachANode(t *testing.T) {
 	r.useBlankImage()
 	s.sh(`muster distribution create blank --setting image=blank.img; muster host create web1 --platform hv1 --distribution blank
 		muster setting set libvirt.type qemu --platform hv1 --detach; muster setting set vm_memory 32 --platform hv1 --detach; muster machine provision web1 --detach`)
-	s.until("muster machine console web1 --vnc", "hv1", "5900")
+	s.until("muster host timeline web1", "enroll") // libvirt takes no screenshot until the domain has started
+	s.sh("muster machine console web1 --vnc", "hv1", "5900")
 	s.sh("muster machine console web1 --screenshot screen.png")
 	_, err = png.Decode(bytes.NewReader([]byte(s.read(s.dir + "/screen.png"))))
 	s.must(err)
