@@ -3,7 +3,6 @@
 package day
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -28,7 +27,7 @@ const (
 	maxGrowth = 1.1
 )
 
-// The first third of the test fills the caches and the retained history. MUSTER_LONG replaces the duration.
+// The first third of the test fills the caches and the retained history. MUSTER_LONG can extend the duration.
 func TestSoak(t *testing.T) {
 	shortRetention := []string{
 		"--change-age", "5m", "--change-most", "20", "--history-mib", "16", "--audit-mib", "1",
@@ -38,7 +37,7 @@ func TestSoak(t *testing.T) {
 	d := newDay(install(t, config{hosts: 500, tenants: 20, nodeArgs: shortRetention}))
 	d.enrollment().doAndCheck()
 
-	ctx, cancel := context.WithTimeout(t.Context(), cmp.Or(testenv.Long(t), soakTime))
+	ctx, cancel := context.WithTimeout(t.Context(), max(testenv.Long(t), soakTime))
 	defer cancel()
 	d.background.Go(func() { d.restartNodes(ctx) })
 
