@@ -275,6 +275,8 @@ func (rec *record) readStatus(r state.Reader) {
 
 	// Nothing will run until a user resumes the rollout, so "updating" would mislead, and hide failures and drift.
 	isHalted = isHalted && host.State == model.HostUpdating
+
+	// An agent's problem takes precedence over the host's failed changes, because no retry works until it is solved.
 	if isHalted || (rec.idle && len(host.Failed) > 0) {
 		rec.failure = document.Failure(r, summary.UUID)
 	}
