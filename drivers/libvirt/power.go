@@ -119,7 +119,7 @@ func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) erro
 
 // power performs a power action on a domain, and succeeds if the domain is already in the resulting state. Stop and Off
 // also disable autostart, so that the machine stays off when the hypervisor reboots. If libvirt refuses the action, the
-// error is final, except for Stop.
+// error is final, except for Stop and for a Pause that libvirt tried in vain.
 func (s *session) power(d *domain, a drivers.Action) (err error) {
 	wantState := drivers.Running
 	switch a {
@@ -169,7 +169,8 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 		return nil
 	}
 
-	if a == drivers.Stop { // a container refuses while it boots or shuts down
+	// A container refuses to stop while it boots or shuts down. Its pause fails if a process doesn't freeze in a second.
+	if a == drivers.Stop || (a == drivers.Pause && hasCode(err, virt.ErrOperationFailed)) {
 		return wrap(string(a), err)
 	}
 

@@ -187,6 +187,34 @@ func TestContainerBecomesReadyFollowsPowerActionsAndLeavesNothing(t *testing.T) 
 	s.wait(s.leftovers)
 }
 
+// A process can't be frozen while it waits for /proc/meminfo, which the container's controller serves, and libvirt
+// gives up after a second. Without this test's help, that happens now and then while a container boots.
+func TestPauseIsRetriedUntilTheContainerCanBeFrozen(t *testing.T) {
+	s := newRig(t, "lxc").withNodes(1)
+	s.describe(s.URL("lxc"), "--setting image=debian.img")
+	s.sh("muster machine provision web1")
+	s.untilInside("web1", agentStatus, "Connected")
+
+	signalController := func(signal string) {
+		_, err := s.Run(t.Context(), `kill -s "$0" "$1"`, signal, s.virsh("domid web1"))
+		s.must(err)
+	}
+
+	signalController("STOP")
+	s.untilInside("web1", "systemd-run --service-type=exec cat /proc/meminfo")
+	s.sh("muster machine pause web1 --detach")
+	s.until("muster host timeline web1", "Suspend operation failed")
+	if timeline := s.sh("muster host timeline web1"); strings.Contains(timeline, "libvirt refuses") {
+		t.Fatalf("the pause is not retried:\n%s", timeline)
+	}
+
+	signalController("CONT")
+	s.until("muster machine show web1", "PAUSED")
+	s.must(lacks(s.virsh("domstate web1"), "paused"))
+	s.sh("muster machine destroy web1 --yes --detach")
+	s.wait(s.leftovers)
+}
+
 const provisionFromImage = `muster machine image web1 gold --distribution
 	muster host create web2 --platform lab --distribution gold
 	muster machine provision web2`
