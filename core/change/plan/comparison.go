@@ -408,5 +408,5 @@ func Summarize(all []Unapplied) string {
 	}
 
 	titles := slicesx.Map(all, func(u Unapplied) string { return u.Title })
-	return model.PlainText("not applied: " + model.FirstNames(titles, maxNamed))
+	return model.PlainText("not applied: " + model.FirstNames(slices.Compact(titles), maxNamed))
 }

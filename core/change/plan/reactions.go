@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // Reaction is one action of a handler that runs when a resource changes on the machine.
@@ -307,21 +308,22 @@ func (p *planner) addReactionsOf(wanted func(Reaction) bool) {
 }
 
 // notifyingAddresses returns, by notification, the sorted addresses under which the current application's handlers
-// follow the resources in the draft.
+// follow the resources in the draft. It includes the due triggers, because an action that runs handles those too.
 func (p *planner) notifyingAddresses() map[string][]string {
 	own := p.reactions()
-	addresses := map[string][]string{}
+	triggers := slicesx.Map(p.dueTriggers(), func(due model.DueTrigger) string { return due.Name })
 	for i := range p.draft.Tasks {
-		task := &p.draft.Tasks[i]
-		if task.AppID != p.app.ID || len(task.Notifies) == 0 {
-			continue
+		if task := &p.draft.Tasks[i]; task.AppID == p.app.ID && len(task.Notifies) > 0 {
+			ref := model.ResourceRef{Type: task.Origin.Type, Name: task.Origin.Name}
+			triggers = append(triggers, own.doc.Addresses(ref)...)
 		}
+	}
 
-		for _, address := range own.doc.Addresses(model.ResourceRef{Type: task.Origin.Type, Name: task.Origin.Name}) {
-			for _, notification := range own.notifies[address] {
-				if len(addresses[notification]) < maxTriggers {
-					addresses[notification] = model.Union(addresses[notification], []string{address})
-				}
+	addresses := map[string][]string{}
+	for _, address := range triggers {
+		for _, notification := range own.notifies[address] {
+			if len(addresses[notification]) < maxTriggers {
+				addresses[notification] = model.Union(addresses[notification], []string{address})
 			}
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -68,6 +69,48 @@ func TestRetryOmitsTheHandlerOfAFinishedUninstallation(t *testing.T) {
 	w.Finish(w.HostID)
 	if retried() != 0 {
 		t.Error("the retry runs a command that the machine has released")
+	}
+}
+
+// finishWithChanges ends the host's open change. Its last task has a status, and all that succeed change the machine.
+func (w adapting) finishWithChanges(last model.TaskStatus) {
+	w.T.Helper()
+	id := w.Change(w.HostID).ID
+	w.Do(func(tx *state.Tx) error {
+		change, _ := agents.EditChange(tx, id)
+		for i := range change.Tasks {
+			change.Tasks[i].Status = model.TaskOK
+			change.Tasks[i].Changed = true
+		}
+
+		change.Tasks[len(change.Tasks)-1].Status = last
+		change.Tasks[len(change.Tasks)-1].Changed = last == model.TaskOK
+		change.Done = true
+		return agents.PutChange(tx, change)
+	})
+}
+
+func TestFailedHandlerIsSettledByAChangeThatRunsItInPassing(t *testing.T) {
+	t.Parallel()
+	const motd = `{"format": 2, "name": "motd", "files": [{"name": "motd", "path": "/motd", "content": "x"}]}`
+	for _, reapplied := range []model.Origin{
+		{Application: "motd", Type: model.TypeFiles, Name: "motd"},
+		{Application: "shop", Type: model.TypeFiles, Name: "main"},
+	} {
+		w := newAdapting(t, motd, reloadingShop)
+		w.finishWithChanges(model.TaskError)
+		w.hasStatus("its handlers for file://old have not succeeded")
+		if row, _ := state.Get[model.NotAppliedRow](w.DB.Local(), w.HostID); row.Message != "not applied: application shop" {
+			t.Errorf("the summary of two due triggers is %q", row.Message)
+		}
+
+		w.Do(func(tx *state.Tx) error {
+			host, _ := state.Get[model.HostRow](tx, w.HostID)
+			return coretest.Err(orchestrate.ApplyResources(tx, host, []model.Origin{reapplied}))
+		})
+
+		w.finishWithChanges(model.TaskOK)
+		w.Expect(coretest.InSync)
 	}
 }
 
