@@ -139,7 +139,7 @@ func fullParts() []part {
 		{
 			name:    "emulated",
 			summary: "the agent on a virtual machine that enforces SELinux, and on arm64",
-			setup:   []string{setupLab, "qemu-user-static"},
+			setup:   []string{setupLab},
 			tests:   []selector{lab("./test/machine", "TestSELinux*", "TestARM64*")},
 		},
 		{

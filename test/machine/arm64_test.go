@@ -17,16 +17,11 @@ import (
 const emulatedAgent = `#!/bin/sh
 exec unshare --user --map-users=all --map-groups=all --mount sh -ec '
 	mount -t binfmt_misc none /mnt
-	printf %s ":arm64:M:18:\xb7\x00::/opt/qemu-aarch64-static:F" >/mnt/register
+	printf %s ":arm64:M:18:\xb7\x00::/usr/bin/qemu-aarch64:F" >/mnt/register
 	exec /opt/muster-agent "$@"' sh "$@"
 `
 
 func TestARM64AgentEnrollsCorrectsDriftAndServesSessions(t *testing.T) {
-	emulator, err := exec.LookPath("qemu-aarch64-static")
-	if err != nil {
-		guest.Skip(t, "qemu-aarch64-static is not installed (package qemu-user-static)")
-	}
-
 	r := startNode(t)
 	agent := filepath.Join(r.dir, "muster-agent")
 	build := exec.Command("go", "build", "-o", agent, "../../cmd/muster-agent")
@@ -35,8 +30,10 @@ func TestARM64AgentEnrollsCorrectsDriftAndServesSessions(t *testing.T) {
 		t.Fatalf("build the agent for arm64: %v\n%s", err, out)
 	}
 
-	r.guest = guest.Boot(t, guest.Options{System: guest.Debian13, Network: r.net, OutboundOnly: true, Hostname: host})
-	r.guest.Put(t, emulator, "/opt/qemu-aarch64-static", 0o755)
+	// The emulator of Debian 12 rejects PR_SET_CHILD_SUBREAPER, which a session needs.
+	r.guest = guest.Boot(t, guest.Options{
+		System: guest.Debian13, Network: r.net, OutboundOnly: true, Hostname: host, Packages: []string{"qemu-user"},
+	})
 	r.guest.Put(t, agent, "/opt/muster-agent", 0o755)
 	r.guest.Put(t, r.local("emulated", emulatedAgent), "/usr/bin/muster-agent", 0o755)
 	r.write("/etc/muster-token", r.manyUseToken())
