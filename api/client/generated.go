@@ -4396,7 +4396,7 @@ func (c *Client) GetDocument(ctx context.Context, org string, env string, host s
 	return result[spec.Document](ctx, c.request("host.inventory.documents.show", "", opts, org, env, host, command))
 }
 
-// DeleteDocument deletes a document of a host with all its versions.
+// DeleteDocument deletes a plugin's document of a host with all its versions.
 //
 //	DELETE /organizations/{org}/environments/{env}/hosts/{host}/inventory/documents/{command}
 func (c *Client) DeleteDocument(ctx context.Context, org string, env string, host string, command string, opts ...Option) error {

@@ -79,7 +79,7 @@ func inventory() []Section {
 				Path:   "{H}/inventory/documents/{command}",
 				Status: 204,
 				Func:   "DeleteDocument",
-				Doc:    "deletes a document of a host with all its versions.",
+				Doc:    "deletes a plugin's document of a host with all its versions.",
 			},
 			{
 				Name:     "host.inventory.documents.versions.list",

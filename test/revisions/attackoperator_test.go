@@ -250,6 +250,16 @@ func TestEditOfAHostWithoutAMachineNeedsApproval(t *testing.T) {
 	}
 }
 
+// Without its facts, a host would take other branches of its templates and match other selectors.
+func TestNobodyCanDeleteWhatTheAgentReportsByItself(t *testing.T) {
+	w := newFixture(t, fixtureKind{protection: needsApproval}).open(t)
+	w.join("pat", model.GroupUsers, prod)
+	for _, document := range []string{model.DocumentFacts, model.DocumentPackages, model.DocumentUpdates} {
+		deletion := request{"DELETE", w.hostPath("p1") + "/inventory/documents/" + document, nil}
+		w.expectRefusal("pat", deletion, http.StatusBadRequest, "only a plugin's document")
+	}
+}
+
 func TestEndpointThatWaitsForPromotionDoesNotBreakProvisioning(t *testing.T) {
 	w := newFixture(t, fixtureKind{protection: needsPromotion}).open(t)
 	w.start(set(org, "ec2.endpoint", "https://next.example"))

@@ -131,8 +131,13 @@ func cleanHistories(tx *state.Tx, ids []string, keep Retention, now time.Time) (
 }
 
 // Delete deletes a host's document. Its versions can no longer be read, and CleanVersions deletes them. It can return a
-// NotFound error.
+// NotFound error. A Native document is refused with an Invalid error: templates, selectors and patches depend on those,
+// so deleting one would change the host without a plan or an approval.
 func Delete(tx *state.Tx, h *model.HostRow, command string) error {
+	if Native(command) {
+		return model.Errorf(model.Invalid, "only a plugin's document can be deleted: the agent maintains %q", command)
+	}
+
 	key := model.DocumentKey(h.ID, command)
 	if _, ok := state.Get[model.DocumentRow](tx, key); !ok {
 		return model.Errorf(model.NotFound, "host %q has no document %.64q", h.Name, command)

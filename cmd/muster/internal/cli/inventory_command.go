@@ -80,7 +80,7 @@ by line, ignoring the order.`,
 			}),
 			forDocument("host.inventory.documents.delete", command{
 				use:     "delete HOST COMMAND",
-				short:   "Delete a document with all its versions",
+				short:   "Delete a plugin's document with all its versions",
 				example: "  muster inventory delete web1 ps",
 				route:   "host.inventory.documents.delete",
 			}),
