@@ -565,9 +565,12 @@ func decodeError(resp *http.Response, b []byte) error {
 	e := &model.Error{Code: spec.CodeOf(resp.StatusCode), RetryAfter: retryAfter(resp.Header)}
 	if json.Unmarshal(b, &p) != nil || len(p.Error) == 0 {
 		hint := "is it the root of a Muster API? It ends in /api"
-		if resp.StatusCode == http.StatusServiceUnavailable {
+		switch e.Code {
+		case model.Unavailable:
 			hint = "a load balancer finds no ready node, so the nodes are down or have no leader; " +
 				"ask them directly with muster cluster status --server NODE"
+		case model.Unknown:
+			hint = "a load balancer got no response from its node, so a change may have been made; check before trying again"
 		}
 
 		e.Messages = []string{fmt.Sprintf("%s responded with %s: %s", resp.Request.URL.Redacted(), resp.Status, hint)}

@@ -73,7 +73,9 @@ func TestServerErrors(t *testing.T) {
 		{404, `{"error":["gone"]}`, model.NotFound, "gone"},
 		{504, `{"error":["who knows"],"code":"unknown"}`, model.Unknown, "who knows"},
 		{503, `<html>No server`, model.Unavailable, "the nodes are down or have no leader"},
-		{502, `<html>Bad Gateway`, model.Unavailable, "502 Bad Gateway: is it the root of a Muster API? It ends in /api"},
+		{502, `<html>Bad Gateway`, model.Unknown, "502 Bad Gateway: a load balancer got no response from its node"},
+		{504, `<html>Gateway Time-out`, model.Unknown, "a change may have been made"},
+		{404, `<html>Not Found`, model.NotFound, "404 Not Found: is it the root of a Muster API? It ends in /api"},
 		{302, ``, model.Internal, "302 Found"},
 		{400, `{}`, model.Invalid, "400"},
 	} {

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -24,28 +25,29 @@ const (
 // unknown. A failure to connect only counts if responded is set. On a first attempt it more likely means a wrong
 // address.
 func isRetryable(err error, responded bool) bool {
-	switch model.CodeOf(err) {
-	case model.Unavailable, model.Unknown:
-		return true
-	}
-
 	var op *net.OpError
-	return IsUnreachable(err) && (responded || !errors.As(err, &op) || op.Op != "dial")
+	return isTemporary(err) && (responded || !errors.As(err, &op) || op.Op != "dial")
 }
 
-// retry calls once until it succeeds, fails permanently, or Config.RetryFor has passed, and returns the last result.
-// All attempts use the same idempotency key, so the request takes effect at most once. The pause between attempts grows
-// exponentially, and honors Retry-After.
+// retry calls once until it succeeds, fails permanently, or Config.RetryFor has passed. All attempts use the same
+// idempotency key, so the request takes effect at most once. The pause between attempts grows exponentially, and honors
+// Retry-After. If it gives up after an attempt that may have taken effect, it returns that attempt's error, because a
+// later "nothing was done" is only true of the later attempt.
 func (c *Client) retry(ctx context.Context, once func(key string) (response, error)) (response, error) {
 	key := rand.Text()
 	start := time.Now()
 	pause := firstPause
+	var uncertain error
 	for tried := false; ; tried = true {
 		resp, err := once(key)
 
 		// A failure to connect is not retried on the first attempt, because it then more likely means a wrong address.
-		if err == nil || !isRetryable(err, tried) || ctx.Err() != nil {
+		if err == nil || !isRetryable(err, tried) {
 			return resp, err
+		}
+
+		if model.CodeOf(err) != model.Unavailable && isRetryable(err, false) {
+			uncertain = err
 		}
 
 		wait := pause
@@ -53,14 +55,11 @@ func (c *Client) retry(ctx context.Context, once func(key string) (response, err
 			wait = max(wait, e.RetryAfter)
 		}
 
-		if time.Since(start)+wait > c.cfg.RetryFor {
-			return resp, err
+		if time.Since(start)+wait > c.cfg.RetryFor || !sleep.For(ctx, wait) {
+			return resp, cmp.Or(uncertain, err)
 		}
 
 		pause = min(2*pause, maxPause)
-		if !sleep.For(ctx, wait) {
-			return resp, err
-		}
 	}
 }
 

@@ -80,6 +80,31 @@ func TestWriteIsRetriedWithItsKey(t *testing.T) {
 	}
 }
 
+// A node dies with the request, and the remaining ones have no leader.
+func TestRetriesNeverDenyAnAttemptThatMayHaveTakenEffect(t *testing.T) {
+	for name, first := range map[string]func(w http.ResponseWriter){
+		"bad gateway":       func(w http.ResponseWriter) { w.WriteHeader(502) },
+		"unknown outcome":   func(w http.ResponseWriter) { w.WriteHeader(504) },
+		"broken connection": func(http.ResponseWriter) { panic(http.ErrAbortHandler) },
+	} {
+		var seen keys
+		c := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			if seen.add(r) == 1 {
+				first(w)
+				return
+			}
+
+			w.Header().Set("Retry-After", "3600")
+			w.WriteHeader(503)
+		}, retrying)
+
+		err := c.Call(t.Context(), create(), nil)
+		if len(seen.all) != 2 || (model.CodeOf(err) != model.Unknown && !client.IsUnreachable(err)) {
+			t.Errorf("%s: after %d attempts, the error is %v", name, len(seen.all), err)
+		}
+	}
+}
+
 func TestRequestsWithoutRetry(t *testing.T) {
 	for name, c := range map[string]struct {
 		op     client.Op

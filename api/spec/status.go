@@ -42,8 +42,8 @@ func CodeOf(status int) model.Code {
 	}
 
 	switch {
-	case status == http.StatusBadGateway:
-		return model.Unavailable
+	case status == http.StatusBadGateway: // the node may have failed after it committed the request
+		return model.Unknown
 	case status >= 500 || status < 400:
 		return model.Internal
 	}

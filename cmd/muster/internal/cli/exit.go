@@ -75,7 +75,7 @@ func exitStatus(err error) int {
 		return exitConflict
 	case model.Unauthenticated, model.Reauthenticate, model.Forbidden:
 		return exitNotAllowed
-	case model.Unavailable:
+	case model.Unavailable, model.Unknown:
 		return exitUnreachable
 	}
 

@@ -66,7 +66,7 @@ func printConsole(s *session, op client.Op) error {
 		switch {
 		case s.on("follow") && s.ctx.Err() != nil:
 			return nil //nolint:nilerr // an interrupt is the normal way to stop following
-		case !first && (client.IsUnreachable(err) || model.CodeOf(err) == model.Unavailable):
+		case !first && isTransient(err):
 			sleep.For(s.ctx, time.Second)
 
 			continue

@@ -258,8 +258,10 @@ func TestExitCodeOfErrors(t *testing.T) {
 		}
 	}
 
-	if got := exitStatus(model.Errorf(model.Unavailable, "x")); got != exitUnreachable {
-		t.Errorf("no leader: exit %d", got)
+	for _, code := range []model.Code{model.Unavailable, model.Unknown} {
+		if got := exitStatus(model.Errorf(code, "x")); got != exitUnreachable {
+			t.Errorf("%s: exit %d", code, got)
+		}
 	}
 }
 

@@ -232,9 +232,7 @@ func (s *session) checkSiteApplied(org, site string) error {
 }
 
 // isTransient reports whether the error of a read may end with the election of a leader or the restart of a node.
-func isTransient(err error) bool {
-	return exitStatus(err) == exitUnreachable || model.CodeOf(err) == model.Unknown
-}
+func isTransient(err error) bool { return exitStatus(err) == exitUnreachable }
 
 // pollBackoff returns the minimum pause after a poll with this start time. The server reads every host of a rollout for
 // each poll, so polling a large one at the usual rate would slow it down.
