@@ -69,7 +69,7 @@ func TestOneAccountCannotExhaustANode(t *testing.T) {
 			q.port++
 			q.set("host", q.settingOp(), q.params("host", "web1", "key", "port"), "port", fmt.Sprint(q.port))
 			<-q.events
-			q.waitForChanges("web1")
+			q.waitForChange("web1", rounds+1) // change 0 has installed the application
 		})
 
 		timed("an event host.state", func() {
@@ -92,6 +92,18 @@ func TestOneAccountCannotExhaustANode(t *testing.T) {
 	if size >= 1<<30 {
 		t.Error("the node took too much memory")
 	}
+}
+
+// waitForChange waits until one change of a host has ended. waitForChanges reads the whole history, which under attack
+// takes longer than the change itself, and longer in each round.
+func (q *quiet) waitForChange(host string, num int) {
+	q.t.Helper()
+	op := client.Op{Name: "host.changes.show", Params: q.params("host", host, "num", fmt.Sprint(num))}
+	poll.Until(q.t, fmt.Sprintf("change %d of %s to end", num, host), func() bool {
+		var change model.ChangeView
+		q.call(op, &change)
+		return !change.Pending()
+	})
 }
 
 // hostStates returns the names of the hosts in the organization's events host.state.
