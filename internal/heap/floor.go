@@ -2,10 +2,10 @@ package heap
 
 import (
 	"os"
-	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"sync"
+	"time"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 )
@@ -17,6 +17,10 @@ const (
 	maxFloor     = 256 << 20
 )
 
+// adjustInterval is how long GOGC may be out of date. A cleanup can't take the place of the timer: it misses a
+// collection that is already running, and the heap then grows to gigabytes with the GOGC of a small one.
+const adjustInterval = 20 * time.Millisecond
+
 const (
 	defaultPercent = 100     // of GOGC
 	smallestHeap   = 4 << 20 // the runtime scales this by GOGC, and never collects below the result
@@ -24,8 +28,7 @@ const (
 
 // Floor lets a small heap grow to a minimum size between collections, until release is called. Without it, a busy node
 // with a small heap spends much of its CPU time collecting garbage. A heap larger than half the floor is collected as
-// usual. Floor works by adjusting GOGC for the whole process after each collection, and does nothing if GOGC or
-// GOMEMLIMIT is set.
+// usual. Floor works by adjusting GOGC for the whole process, and does nothing if GOGC or GOMEMLIMIT is set.
 func Floor() (release func()) {
 	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}
@@ -51,7 +54,7 @@ type floor struct {
 	bytes uint64 // 0 after release
 }
 
-// adjust sets GOGC for the live heap of the last collection, and runs again after the next one.
+// adjust sets GOGC for the live heap of the last collection, and runs again after adjustInterval.
 func (f *floor) adjust() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -66,7 +69,7 @@ func (f *floor) adjust() {
 		debug.SetGCPercent(int(percent)) //nolint:gosec // at most 6,300
 	}
 
-	runtime.AddCleanup(new(*floor), (*floor).adjust, f) // a pointer, since the runtime packs small objects without one
+	time.AfterFunc(adjustInterval, f.adjust)
 }
 
 func (f *floor) release() {

@@ -57,3 +57,28 @@ func TestFloorDelaysCollectionsOfASmallHeapOnly(t *testing.T) {
 		t.Error("the floor holds though GOGC is set")
 	}
 }
+
+// With the GOGC of a small heap, the next collection of a large one is gigabytes away, so the floor can't wait for it.
+func TestFloorFollowsACollectionThatRunsWhileItIsAdjusted(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(defaultPercent))
+
+	runtime.GC()
+	f := &floor{bytes: minFloor}
+	f.adjust()
+	defer f.release()
+
+	// On a busy node, the adjustment for one collection is late enough to meet the next, which the pointers prolong.
+	f.mu.Lock()
+	runtime.GC()
+	large := make([]*byte, minFloor/2)
+	f.mu.Unlock()
+
+	poll.Until(t, "a goal of twice the large heap", func() bool {
+		samples := []metrics.Sample{{Name: "/gc/heap/goal:bytes"}, {Name: "/gc/heap/live:bytes"}}
+		metrics.Read(samples)
+		goal, live := samples[0].Value.Uint64(), samples[1].Value.Uint64()
+		return live > minFloor && goal < live*21/10
+	})
+
+	runtime.KeepAlive(large)
+}
