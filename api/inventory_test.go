@@ -102,8 +102,10 @@ func TestInventoryRoutes(t *testing.T) {
 			`{"designs": [{"name": "d", "views": {"v": {"map": "d => emit(d.packages.curl)", "reduce": "_count"}}}]}`, 200, ""},
 		{"GET", o + "/inventory/designs/d/views/v?group=true&limit=1", "", 200, `"rows":[{"key":"1:7.9","value":1}]`},
 		{"DELETE", o + "/inventory/designs/d", "", 204, ""},
-		{"DELETE", packages, "", 204, ""},
-		{"GET", packages, "", 404, "has no document"},
+		{"DELETE", packages, "", 400, "only a plugin's document"},
+		{"GET", packages, "", 200, `"curl":"7.10"`},
+		{"DELETE", web1 + "/inventory/documents/ps", "", 204, ""},
+		{"GET", web1 + "/inventory/documents/ps", "", 404, "has no document"},
 	})
 }
 
