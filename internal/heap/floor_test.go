@@ -76,7 +76,8 @@ func TestFloorFollowsACollectionThatRunsWhileItIsAdjusted(t *testing.T) {
 	poll.Until(t, "a goal of twice the large heap", func() bool {
 		samples := []metrics.Sample{{Name: "/gc/heap/goal:bytes"}, {Name: "/gc/heap/live:bytes"}}
 		metrics.Read(samples)
-		goal, live := samples[0].Value.Uint64(), samples[1].Value.Uint64()
+		goal := samples[0].Value.Uint64()
+		live := samples[1].Value.Uint64()
 		return live > minFloor && goal < live*21/10
 	})
 
