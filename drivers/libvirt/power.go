@@ -119,7 +119,7 @@ func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) erro
 
 // power performs a power action on a domain, and succeeds if the domain is already in the resulting state. Stop and Off
 // also disable autostart, so that the machine stays off when the hypervisor reboots. If libvirt refuses the action, the
-// error is final, except for Stop and for a Pause that libvirt tried in vain.
+// error is final, except for Stop and for a Pause that libvirt attempted but could not complete.
 func (s *session) power(d *domain, a drivers.Action) (err error) {
 	wantState := drivers.Running
 	switch a {
