@@ -132,8 +132,6 @@ func (ch *channel) handle(id methodID, d *decoder) *amqpError {
 		return ch.qos(d)
 	case basicConsume:
 		return ch.consume(d)
-	case basicCancel:
-		return ch.cancel(d)
 	case basicPublish:
 		return ch.publish(d)
 	case basicAck, basicNack:
