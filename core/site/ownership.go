@@ -6,6 +6,7 @@ import (
 	"path"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/change/sites"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -47,6 +48,7 @@ func (all owners) assume(ids []string) {
 // planOwnership computes what the site owns after the apply, apart from what the apply creates.
 func (c *Comparison) planOwnership(local, server *Tree) {
 	c.unclaimed = map[string]string{}
+	c.dependents = map[string]bool{}
 	c.next.Generated = local.all().generatedSettings()
 	maps.Copy(c.next.Fields, c.record.Fields)
 
@@ -65,7 +67,7 @@ func (c *Comparison) planOwnership(local, server *Tree) {
 	}
 
 	if len(c.unclaimed) > 0 && c.org.Grants.At("", "").Has(model.PermEdit) {
-		c.warn("the site will own %s only after an apply by someone who may change them, and deploy where they apply",
+		c.warn("the site will own %s only after an apply by someone who may change them, and deploy wherever they are used",
 			model.SomeNames(slices.Sorted(maps.Values(c.unclaimed))))
 	}
 
@@ -160,16 +162,26 @@ func (c *Comparison) mayChange(o *Object) bool {
 	return c.org.MayCall(o.Type.Route + ".update")
 }
 
-// mayDeploy reports whether the caller may deploy wherever a server's object applies.
+// mayDeploy reports whether the caller may deploy wherever a server's object applies, and to every host that depends on
+// its environment.
 func (c *Comparison) mayDeploy(o *Object) bool {
 	switch envID, hostID := o.place(); {
+	case c.org.Grants.Everywhere().Has(model.PermDeploy):
+		return true
 	case hostID != "":
-		return c.org.Grants.At(envID, hostID).Has(model.PermDeploy)
-	case envID != "":
-		return c.org.Grants.Throughout(envID).Has(model.PermDeploy)
+		return c.org.Grants.At(envID, hostID).Has(model.PermDeploy) && c.mayDeployToDependents(envID)
+	default:
+		return envID != "" && c.org.Grants.Throughout(envID).Has(model.PermDeploy) && c.mayDeployToDependents(envID)
+	}
+}
+
+func (c *Comparison) mayDeployToDependents(envID string) bool {
+	if _, known := c.dependents[envID]; !known {
+		dependents := revision.DependentsOf(c.org.State, c.org.Row.ID, envID, "")
+		c.dependents[envID] = c.org.Grants.MayDeployTo(c.org.State, dependents)
 	}
 
-	return c.org.Grants.Everywhere().Has(model.PermDeploy)
+	return c.dependents[envID]
 }
 
 // place returns the IDs of the environment and the host that a server's object is or belongs to, if any.

@@ -31,6 +31,41 @@ func TestEditOfAFieldDoesNotLetTheNextApplyClearIt(t *testing.T) {
 	s.expectUntouched(s.prodHosts()...)
 }
 
+// Declaring what exists changes nothing, but the site's next apply would delete it.
+func TestSiteCannotClaimWhatProdReadsInAnotherEnvironment(t *testing.T) {
+	declareStaging := func(doc object, hosts ...object) request {
+		return declare(append([]object{{"type": "environment", "name": "Staging", "document": doc}}, hosts...)...)
+	}
+
+	t.Run("target of a link", func(t *testing.T) {
+		s := newTeam(t)
+		s.linkToStaging()
+		s.doAs("dana", declareStaging(object{"settings": []object{{"key": "source", "value": "linked"}}}))
+		s.do(declareStaging(object{}))
+		s.do(set(prod, "w", "w2"))
+		s.expectFile("web", "T1 linked w2", s.p1)
+	})
+
+	t.Run("member of a host list", func(t *testing.T) {
+		s := newTeam(t)
+		balancer := s.addBalancer("env:Prod,Staging " + webSelector)
+		host := object{"type": "host", "name": "Staging/s1", "document": object{"labels": object{"tier": "web"}}}
+		s.doAs("dana", declareStaging(object{}, host))
+		host["document"] = object{}
+		s.do(declareStaging(object{}, host))
+		s.expectFile("lb", "L1 p1 p2 p3 s1", balancer)
+	})
+
+	t.Run("nothing that Prod reads", func(t *testing.T) {
+		s := newTeam(t)
+		s.do(set(staging, "w", "w2"))
+		s.addBalancer(webSelector)
+		s.doAs("dana", declareStaging(object{"settings": []object{{"key": "w", "value": "w2"}}}))
+		s.doAs("dana", declareStaging(object{}))
+		s.expectFile("web", "T1 v1 w1", s.s1)
+	})
+}
+
 func TestSiteOwnsAFieldThatItsAuthorHasFilled(t *testing.T) {
 	s := newTeam(t)
 	s.do(request{"POST", org + "/hostgroups/", object{"name": "fast"}})

@@ -39,11 +39,18 @@ func NoteDeletion(tx *state.Tx, host *model.HostRow) {
 
 // ReachOfRemoval returns the hosts that can change if a host or its machine disappears.
 func ReachOfRemoval(r *state.View, host *model.HostRow) Reach {
-	b := newLiveReachBuilder(r, host.OrgID)
-	b.Hosts[host.ID] = true
-	if env, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
+	reach := DependentsOf(r, host.OrgID, host.EnvID(), host.Name)
+	reach.Hosts[host.ID] = true
+	return reach
+}
+
+// DependentsOf returns the hosts that can read the named host through a host list or a link. If the name is empty, it
+// returns those that can read anything in the environment.
+func DependentsOf(r state.Reader, orgID, envID, name string) Reach {
+	b := newLiveReachBuilder(r, orgID)
+	if env, ok := state.Get[model.EnvironmentRow](r, envID); ok {
 		b.addListReaders(env)
-		b.addLinkReaders(hostName{env, host.Name})
+		b.addLinkReaders(hostName{env, name})
 	}
 
 	return b.Reach

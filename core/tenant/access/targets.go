@@ -57,11 +57,15 @@ func targetsOf(tx *state.Tx, orgID string) (targets, error) {
 
 // addHosts adds hosts in their environments before and after the transaction.
 func (t *targets) addHosts(tx *state.Tx, ids ...string) {
-	for _, r := range []state.Reader{tx.Before(), tx.Untracked()} {
-		for _, id := range ids {
-			if host, ok := state.Get[model.HostRow](r, id); ok {
-				t.hosts[Level{EnvID: host.EnvID(), HostID: id}] = true
-			}
+	t.addHostsIn(tx.Before(), ids)
+	t.addHostsIn(tx.Untracked(), ids)
+}
+
+// addHostsIn adds the hosts that exist in one state.
+func (t *targets) addHostsIn(r state.Reader, ids []string) {
+	for _, id := range ids {
+		if host, ok := state.Get[model.HostRow](r, id); ok {
+			t.hosts[Level{EnvID: host.EnvID(), HostID: id}] = true
 		}
 	}
 }
@@ -111,6 +115,14 @@ func liveConfiguration(host *model.HostRow) []byte {
 	live.Pause = nil
 	live.Version = 0
 	return model.ToJSON(live)
+}
+
+// MayDeployTo reports whether the actor may deploy to all of a reach.
+func (g Grants) MayDeployTo(r state.Reader, reach revision.Reach) bool {
+	t := targets{environments: maps.Clone(reach.Environments), hosts: map[Level]bool{}}
+	t.addHostsIn(r, slices.Collect(maps.Keys(reach.Hosts)))
+	t.removeAllowed(g)
+	return t.isEmpty()
 }
 
 // removeAllowed removes the targets to which an actor may deploy.
