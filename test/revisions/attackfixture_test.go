@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/core/host/instances"
+	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/drivers/ec2"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
@@ -293,9 +294,17 @@ func (w *arena) machineToken(host string) string {
 	return token
 }
 
+// pluginDocument is in the inventory of each enrolled host. Unlike the facts, it can be deleted.
+const pluginDocument = "disks"
+
 func (w *arena) bootFixtureMachine(name, token string) {
-	_, err := w.boot(token, name, name, object{"hostname": name})
+	m, err := w.boot(token, name, name, object{"hostname": name})
 	w.must(err)
+	w.update(func(tx *state.Tx) error {
+		host, _ := state.Get[model.HostRow](tx, m.hostID)
+		return inventory.Put(tx, host, pluginDocument, model.ToJSON(object{"count": 1}))
+	})
+
 	w.finishWork()
 }
 

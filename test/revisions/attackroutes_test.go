@@ -212,7 +212,7 @@ func pathGenerators() map[string]func(*dice) string {
 		"workflow": fixed("backup", "nightly", "roll", "try", "ship", "new1"),
 		"stage":    fixed("first"), "step": fixed("step"), "hook": fixed("hook"), "chan": fixed("chat"),
 		"mod": fixed("new1"), "git": fixed("new1"), "tree": fixed("pages"), "uuid": fixed("node-exporter"),
-		"command": fixed(model.DocumentFacts), "design": fixed("new1"), "view": fixed("all"),
+		"command": fixed(model.DocumentFacts, pluginDocument), "design": fixed("new1"), "view": fixed("all"),
 		"coll": fixed("hosts"), "sensor": fixed("cpu"), "num": fixed("0", "1", "2"),
 		"cve":  fixed("CVE-2024-6387"),
 		"link": fixed("guess"), "token": fixed("guess"), "status": fixed("done"),
