@@ -190,6 +190,7 @@ func fullParts() []part {
 					"TestAgentDriverKeepsTheContract*"),
 				lab("./test/e2e", "TestUnknownMachineBoots*"),
 			},
+			emulates: true,
 		},
 		{
 			name:    "provisioning",

@@ -144,6 +144,10 @@ type part struct {
 
 	// race runs the tests with -short under the race detector, in addition to their ordinary run.
 	race bool
+
+	// emulates marks a part whose tests each keep a processor busy with an emulated machine. Only one test for each
+	// processor runs at a time, because more would not finish sooner, and their machines would boot too slowly.
+	emulates bool
 }
 
 // assign returns the tests of each part, by the part's name. A test belongs to the first part that selects it. A
@@ -231,8 +235,14 @@ func (p part) invocations(tests []test) []invocation {
 	runs := invocations(tests, []string{"-timeout=60m"})
 	for i := range runs {
 		runs[i].env = []string{"MUSTER_LONG=" + cmp.Or(os.Getenv("MUSTER_LONG"), defaultLong)}
+
+		// If a flag is repeated, the last one takes precedence.
+		if p.emulates {
+			runs[i].args = append(runs[i].args, "-p=1", fmt.Sprint("-parallel=", runtime.GOMAXPROCS(0)))
+		}
+
 		if os.Getenv("MUSTER_LONG") != "" {
-			// Whoever chooses the duration may want it to exceed the limit. The last flag takes precedence.
+			// Whoever chooses the duration may want it to exceed the limit.
 			runs[i].args = append(runs[i].args, "-timeout=0")
 		}
 	}
