@@ -66,6 +66,7 @@ func (c *Comparison) planOwnership(local, server *Tree) {
 			model.SomeNames(conflicts), c.request.Site)
 	}
 
+	// Without the edit permission, the caller can't apply the site, so the warning would not concern them.
 	if len(c.unclaimed) > 0 && c.org.Grants.At("", "").Has(model.PermEdit) {
 		c.warn("the site will own %s only after an apply by someone who may change them, and deploy wherever they are used",
 			model.SomeNames(slices.Sorted(maps.Values(c.unclaimed))))
@@ -175,6 +176,8 @@ func (c *Comparison) mayDeploy(o *Object) bool {
 	}
 }
 
+// mayDeployToDependents reports whether the caller may deploy to every host that reads from an environment. It judges
+// the whole environment instead of each object, so that a comparison follows the links once for each environment.
 func (c *Comparison) mayDeployToDependents(envID string) bool {
 	if _, known := c.dependents[envID]; !known {
 		dependents := revision.DependentsOf(c.org.State, c.org.Row.ID, envID, "")

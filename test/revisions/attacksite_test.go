@@ -1,6 +1,7 @@
 package revisions
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -64,6 +65,19 @@ func TestSiteCannotClaimWhatProdReadsInAnotherEnvironment(t *testing.T) {
 		s.doAs("dana", declareStaging(object{}))
 		s.expectFile("web", "T1 v1 w1", s.s1)
 	})
+}
+
+func TestDeployerOfOneEnvironmentIsWarnedOfWhatTheSiteCannotClaim(t *testing.T) {
+	s := newTeam(t)
+	s.linkToStaging()
+
+	doc := object{"settings": []object{{"key": "source", "value": "linked"}}}
+	s.user = "dana"
+	got := s.try(declare(object{"type": "environment", "name": "Staging", "document": doc}))
+	said := fmt.Sprint(got)
+	if !got.isSuccess() || !strings.Contains(said, "the site will own") || !strings.Contains(said, "settings/source") {
+		t.Errorf("no warning about the setting: %s", said)
+	}
 }
 
 func TestSiteOwnsAFieldThatItsAuthorHasFilled(t *testing.T) {
