@@ -1,5 +1,5 @@
 # The linters that `make check` runs. scripts/golangci-lint installs the pinned version.
-# The rules that no linter has, such as one assignment per statement, are checked by the tests in test/structure.
+# The tests in test/structure check the rules that no linter has, such as which packages may import one another.
 version: "2"
 
 run:

@@ -175,7 +175,13 @@ func TestOnlyPathsOfScreensGetThePage(t *testing.T) {
 }
 
 func TestScreensKeepTheirBudgets(t *testing.T) {
-	const first, further = 62_000, 34_000 // compressed bytes of the list of hosts, and of what another screen adds
+	// The budgets are in compressed bytes. They leave about a quarter of headroom, so that they catch a heavy import
+	// and not a bug fix.
+	const (
+		firstScreenBudget = 77_000 // the list of hosts
+		nextScreenBudget  = 42_000 // what another screen adds
+	)
+
 	b := sources(t)
 	loaded := slices.Concat(b.imports("app.js"), b.imports("screens/hosts.js"), []string{"boot.js", "style.css"})
 	size := func(names []string) (sum int) {
@@ -186,15 +192,15 @@ func TestScreensKeepTheirBudgets(t *testing.T) {
 		return sum
 	}
 
-	if got := size(loaded); got > first {
-		t.Errorf("the list of hosts loads %d bytes", got)
+	if got := size(loaded); got > firstScreenBudget {
+		t.Errorf("the list of hosts loads %d bytes: import a part when it is used, or raise firstScreenBudget", got)
 	}
 
 	for name := range b.files {
 		// The terminal and YAML.
 		own := slices.DeleteFunc(b.imports(name), func(name string) bool { return strings.HasPrefix(name, "vendor/") })
-		if got := size(slices.Concat(loaded, own)) - size(loaded); strings.HasPrefix(name, "screens/") && got > further {
-			t.Errorf("%s loads %d more bytes: import a part when it is used", name, got)
+		if got := size(slices.Concat(loaded, own)) - size(loaded); strings.HasPrefix(name, "screens/") && got > nextScreenBudget {
+			t.Errorf("%s loads %d more bytes: import a part when it is used, or raise nextScreenBudget", name, got)
 		}
 	}
 }

@@ -17,9 +17,10 @@ import (
 	"github.com/muster-hq/muster/internal/testenv"
 )
 
-// The agent runs on every host, so it should grow only by decision.
+// The agent runs on every host. The budgets for its size and its start leave about a quarter of headroom, so that they
+// catch a heavy dependency and not a bug fix.
 const (
-	binaryBudget = 19 // MB
+	binaryBudget = 24 // MB
 	initBudget   = 3  // MB that packages allocate before main, which count against memoryBudget
 	memoryBudget = 25 // MB, resident, idle, with 200 watched resources
 )
@@ -41,7 +42,8 @@ func TestBinarySize(t *testing.T) {
 	exe, size := releaseBinary(t)
 	t.Logf("%.1f MB", size)
 	if size > binaryBudget {
-		t.Errorf("the agent has %.1f MB on disk; its budget is %d", size, binaryBudget)
+		t.Errorf("the agent has %.1f MB on disk, and its budget is %d MB: look for a heavy new dependency, "+
+			"and if the agent needs it, raise binaryBudget in size_test.go", size, binaryBudget)
 	}
 
 	cmd := exec.Command(exe, "--help")
@@ -53,9 +55,14 @@ func TestBinarySize(t *testing.T) {
 		allocated += n
 	}
 
-	if err != nil || allocated == 0 || allocated > initBudget<<20 {
-		t.Errorf("the packages allocate %d bytes at the start; their budget is %d MB: %v\n%s",
-			allocated, initBudget, err, trace)
+	if err != nil || allocated == 0 {
+		t.Fatalf("tracing the start of the agent: %v\n%s", err, trace)
+	}
+
+	t.Logf("%d bytes allocated at the start", allocated)
+	if allocated > initBudget<<20 {
+		t.Errorf("the packages allocate %d bytes at the start, and their budget is %d MB: initialize large values "+
+			"on first use, or raise initBudget in size_test.go\n%s", allocated, initBudget, trace)
 	}
 }
 

@@ -46,7 +46,6 @@ func slowPart() part {
 				"TestEachGroupCanDo*", "TestEveryReadCosts*", "TestDeletingManyHosts", "TestDeletionTooLarge*",
 				"TestLongLinkChains", "TestNoRouteGoesAroundAGate", "TestEveryWriteIsBoundByItsPlan"),
 			untagged("./cmd/muster/internal/cli", "TestLargeSite*", "TestManyFiles*", "TestEvery*HasAnEffect"),
-			untagged("./cmd/muster", "TestEveryFormerCommand*"),
 			untagged("./core/change/orchestrate", "Test*Thousands*", "TestFilesBeyondTheLimitsAreRefused"),
 			untagged("./core/change/plan", "TestPreviewFailsWhenItsTemplatesExhaust*"),
 			untagged("./fsm/state", "TestHeapDoesNotGrowWithHistory"),

@@ -99,15 +99,20 @@ func TestExemptionsQuoteTheDocumentation(t *testing.T) {
 	}
 
 	docs := words("../../docs/reference/*.md")
-	quotes := regexp.MustCompile(`Docs:\s"(.*?)"`).FindAllStringSubmatch(words("*_test.go"), -1)
-	if len(quotes) == 0 {
-		t.Fatal("found no quotes")
+	files, _ := filepath.Glob("*_test.go") // the pattern is valid
+	sawQuote := false
+	for _, file := range files {
+		for _, quote := range regexp.MustCompile(`Docs:\s"(.*?)"`).FindAllStringSubmatch(words(file), -1) {
+			sawQuote = true
+			if !strings.Contains(docs, quote[1]) {
+				t.Errorf("test/revisions/%s quotes %q, which is no longer in docs/reference. If you reworded that "+
+					"sentence, update the quote. If the behavior changed, update the exemption below it too.", file, quote[1])
+			}
+		}
 	}
 
-	for _, quote := range quotes {
-		if !strings.Contains(docs, quote[1]) {
-			t.Errorf("the documentation doesn't say %q", quote[1])
-		}
+	if !sawQuote {
+		t.Error("found no quotes")
 	}
 }
 

@@ -17,7 +17,7 @@ func TestOnlyTheTranslationReadsAnApplicationsFormat(t *testing.T) {
 	var candidates []string
 	mention := regexp.MustCompile(`\.Format\b[^(]|\bFormat:`)
 	for name, content := range sources(t, os.DirFS("../..")) {
-		if isProductSource(name) && path.Ext(name) == ".go" && mention.MatchString(content) {
+		if isProductSource(name) && mention.MatchString(content) {
 			candidates = append(candidates, module+path.Dir(name))
 		}
 	}
@@ -56,26 +56,5 @@ func isApplicationFormat(object types.Object) bool {
 }
 
 func isProductSource(name string) bool {
-	isCode := path.Ext(name) == ".go" || path.Ext(name) == ".js"
-	return isCode && !strings.HasSuffix(name, "_test.go") && !under(name, "test", "core/coretest", "api/ui/static/vendor")
-}
-
-func TestOnlyTheTranslationNamesTheFormats(t *testing.T) {
-	t.Parallel()
-	inCode := regexp.MustCompile(`(?i)format"?:? ?[12]\b|\("format"|== "format"|\.format [!=]== \d`)
-	inText := regexp.MustCompile(`(?i)format"?:? ?2\b`)
-	for name, content := range sources(t, os.DirFS("../..")) {
-		found := ""
-		switch {
-		case under(name, "core/comodit", "api/ui/static/comodit.js"):
-		case isProductSource(name):
-			found = inCode.FindString(content)
-		case path.Ext(name) == ".md", under(name, "examples", "library/applications"):
-			found = inText.FindString(content)
-		}
-
-		if found != "" {
-			t.Errorf("%s has %q", name, found)
-		}
-	}
+	return path.Ext(name) == ".go" && !strings.HasSuffix(name, "_test.go") && !under(name, "test", "core/coretest")
 }

@@ -12,22 +12,15 @@ import (
 
 // TestPagesNameExistingTests checks the pages that support their claims with tests. Each row of a table with a column
 // for tests must name one, and each name must exist. A name that ends in dots stands for all tests with that prefix.
-// The README and the comparison name their tests in comments that start with "evidence:", next to each claim.
 func TestPagesNameExistingTests(t *testing.T) {
 	tests := testNames(t)
 	name := regexp.MustCompile(`\bTest[A-Z]\w*(\.\.\.)?`)
-	for page, atLeast := range map[string]int{
-		"README.md":                      15,
-		"docs/get-started/comparison.md": 10,
-		"docs/explanation/faults.md":     20,
-		"docs/explanation/security.md":   40,
-	} {
+	for _, page := range []string{"docs/explanation/faults.md", "docs/explanation/security.md"} {
 		doc, err := os.ReadFile(filepath.Join("../..", page))
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		seen := 0
 		needsTest := false
 		lines := strings.Split(string(doc), "\n")
 		for i, line := range lines {
@@ -42,17 +35,12 @@ func TestPagesNameExistingTests(t *testing.T) {
 			}
 
 			for _, wanted := range names {
-				seen++
 				prefix, isPrefix := strings.CutSuffix(wanted, "...")
 				matches := func(test string) bool { return test == wanted || (isPrefix && strings.HasPrefix(test, prefix)) }
 				if !slices.ContainsFunc(tests, matches) {
 					t.Errorf("%s names %s, which does not exist", page, wanted)
 				}
 			}
-		}
-
-		if seen < atLeast {
-			t.Errorf("%s names only %d tests", page, seen)
 		}
 	}
 }

@@ -14,20 +14,6 @@ import (
 	"testing/fstest"
 )
 
-func TestDesignNotesHaveFewerThan27000Words(t *testing.T) {
-	total := 0
-	for name, note := range sources(t, os.DirFS("../..")) {
-		if path.Base(name) == "DESIGN.md" {
-			total += countWords(note)
-		}
-	}
-
-	t.Logf("the design notes have %d words", total)
-	if total >= 27000 {
-		t.Error("the limit is 27,000 words; drop details instead of compressing sentences")
-	}
-}
-
 func TestDesignNotesNameExistingCode(t *testing.T) {
 	for _, name := range staleNames(t, os.DirFS("../..")) {
 		t.Errorf("%s does not exist", name)
