@@ -34,12 +34,12 @@ func publish(t *testing.T, ch *amqp.Channel, exchange, key string, bodies ...str
 	}
 }
 
-// drain returns the bodies of all ready messages. Its consumer stays, and takes later messages too.
+// drain returns the bodies of all ready messages.
 func drain(t *testing.T, ch *amqp.Channel, queue string) []string {
 	t.Helper()
 	q, err := ch.QueueDeclarePassive(queue, false, false, false, false, nil)
 	must(t, err)
-	from, err := ch.Consume(queue, "", true, false, false, false, nil)
+	from, err := ch.Consume(queue, "drain", true, false, false, false, nil)
 	must(t, err)
 
 	var got []string
@@ -47,6 +47,7 @@ func drain(t *testing.T, ch *amqp.Channel, queue string) []string {
 		got = append(got, string(receive(t, from).Body))
 	}
 
+	must(t, ch.Cancel("drain", false))
 	return got
 }
 
@@ -113,7 +114,7 @@ func testAcks(t *testing.T, b *broker) {
 	ch := confirming(t, b)
 	q := queue(t, ch, nil)
 	publish(t, ch, "", q, "a", "b", "c", "d")
-	from, err := ch.Consume(q, "", false, false, false, false, nil)
+	from, err := ch.Consume(q, "tag", false, false, false, false, nil)
 	must(t, err)
 	var last amqp.Delivery
 	for range 4 {
@@ -126,10 +127,15 @@ func testAcks(t *testing.T, b *broker) {
 		t.Errorf("after the nack: %q", d.Body)
 	}
 
+	must(t, ch.Cancel("tag", false))
 	must(t, ch.Nack(0, true, true)) // all unacknowledged messages
-	wantBodies(t, []string{string(receive(t, from).Body), string(receive(t, from).Body)}, "c", "d")
-	wantNothing(t, from)
+	poll.Until(t, "both messages are ready again", func() bool {
+		info, err := ch.QueueDeclarePassive(q, false, false, false, false, nil)
+		must(t, err)
+		return info.Messages == 2 && info.Consumers == 0
+	})
 
+	wantBodies(t, drain(t, ch, q), "c", "d")
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	must(t, last.Ack(false)) // for the second time
 	if e := receive(t, closed); e.Code != 406 {

@@ -132,6 +132,8 @@ func (ch *channel) handle(id methodID, d *decoder) *amqpError {
 		return ch.qos(d)
 	case basicConsume:
 		return ch.consume(d)
+	case basicCancel:
+		return ch.cancel(d)
 	case basicPublish:
 		return ch.publish(d)
 	case basicAck, basicNack:

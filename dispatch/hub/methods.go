@@ -47,6 +47,7 @@ const (
 	basicConsume      methodID = classBasic<<16 | 20
 	basicConsumeOK    methodID = classBasic<<16 | 21
 	basicCancel       methodID = classBasic<<16 | 30
+	basicCancelOK     methodID = classBasic<<16 | 31
 	basicPublish      methodID = classBasic<<16 | 40
 	basicReturn       methodID = classBasic<<16 | 50
 	basicDeliver      methodID = classBasic<<16 | 60

@@ -315,3 +315,25 @@ func (ch *channel) consume(d *decoder) *amqpError {
 	h.deliver(q)
 	return nil
 }
+
+func (ch *channel) cancel(d *decoder) *amqpError {
+	tag := d.shortstr()
+	noWait := d.octet()&1 != 0
+	if e := syntaxError(d); e != nil {
+		return e
+	}
+
+	h := ch.conn.hub
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	if c := ch.consumers[tag]; c != nil {
+		h.removeConsumer(c)
+	}
+
+	if !noWait {
+		ch.send(basicCancelOK.begin().shortstr(tag))
+	}
+
+	return nil
+}
