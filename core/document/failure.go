@@ -2,8 +2,11 @@ package document
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -29,12 +32,16 @@ func (c failedChange) reason() string {
 // whether the machine lacks an action from one of them, such as a restart.
 func failedChanges(r state.Reader, machine *model.MachineRow) (changes []failedChange, missesActions bool) {
 	open := plan.Failures(r, machine)
+	numbers := map[int]bool{}
 	for _, f := range open {
+		numbers[f.Num] = true
 		missesActions = missesActions || f.Action != nil
 	}
 
-	for _, row := range plan.FailedChanges(r, machine.HostID) {
-		change := failedChange{Change: row}
+	// plan.FailedChanges would compute the failures again, which may render an application.
+	for _, num := range slices.Sorted(maps.Keys(numbers)) {
+		row, _ := state.Find[model.Change](r, model.ChangeNumbered(machine.HostID, num)) // Failures has just read it
+		change := failedChange{Change: lookup.WithTasks(r, row)}
 		change.failure = change.Failure(func(task *model.Task) bool {
 			resource, action := plan.Subject(task)
 			f, ok := open[[2]string{resource, action}]
