@@ -57,7 +57,7 @@ down: ## remove the containers that make up started; DATA=delete also deletes th
 setup: ## install what check and the lab tests need, after asking (needs root on Debian; elsewhere, names what is missing)
 	@scripts/setup-lab
 
-check: ## check formatting, lint, shell scripts, workflows, the web interface's types, go.mod and generated files
+check: ## check formatting, lint, shell and Python scripts, workflows, the web interface's types, go.mod and generated files
 	@scripts/check
 
 # test/gotest/parts.go lists the tests of the next five targets, and the programs that each of them installs.

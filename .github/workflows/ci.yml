@@ -41,6 +41,8 @@ jobs:
             ~/.cache/muster-golangci-lint
           key: ${{ matrix.target }}-${{ hashFiles('**/go.sum', 'scripts/*lint') }}
           restore-keys: ${{ matrix.target }}-
+      - if: matrix.target == 'check'
+        run: sudo apt-get -q update && sudo apt-get -q install -y --no-install-recommends pyflakes3
       - run: make ${{ matrix.target }}
 
   lab:
