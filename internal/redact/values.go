@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/base64"
 	"encoding/json"
+	"html"
 	"net/url"
 	"slices"
 	"sort"
@@ -112,10 +113,7 @@ func embeddedFormsOf(secret string) []string {
 	}
 
 	ascii := strconv.QuoteToASCII(secret)
-
-	// Package html would add its table of entities to the agent.
-	xml := strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", "'", "&#39;", `"`, "&#34;")
-	forms := []string{xml.Replace(secret), ascii[1 : len(ascii)-1]}
+	forms := []string{html.EscapeString(secret), ascii[1 : len(ascii)-1]}
 
 	// Base64 encodes groups of 3 bytes, so the secret can have three alignments.
 	for skip := range 3 {
