@@ -4,7 +4,6 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -134,10 +133,7 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 		addRepairs(c, tried, &plan)
 	}
 
-	for _, warning := range c.machineWarnings {
-		c.header.Add(spec.HeaderWarning, warning)
-	}
-
+	c.addWarnings(c.machineWarnings)
 	c.setStateHeaders(view.Epoch(), view.Index())
 	return encode(http.StatusOK, plan)
 }

@@ -130,7 +130,7 @@ func TestAfterSecretFindsSecretFields(t *testing.T) {
 // TakesKey reports whether the endpoint of a route takes an idempotency key.
 func TakesKey(route string) bool {
 	e := endpoints()[route]
-	return e.isWrite()
+	return e.isWrite() || !e.changes(spec.POST)
 }
 
 // The services are nil, so a method that does not ask for a slot panics.

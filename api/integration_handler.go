@@ -31,10 +31,7 @@ func selectForTool(c *call, r state.Reader, at scope) (*fleet.Selection, error) 
 	}
 
 	c.header.Del(spec.HeaderWarning) // a request that waits reads several times
-	for _, warning := range selection.Warnings {
-		c.header.Add(spec.HeaderWarning, warning)
-	}
-
+	c.addWarnings(selection.Warnings)
 	return selection, nil
 }
 

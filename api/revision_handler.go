@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/api/spec"
@@ -179,8 +180,14 @@ func setRevisionHeader(c *call, index uint64) {
 		return
 	}
 
+	// One header has all names, because proxies limit the number of headers.
+	var names []string
 	for _, name := range c.awaitedBy {
-		c.header.Add(spec.HeaderAwaitedBy, url.PathEscape(name))
+		names = append(names, url.PathEscape(name))
+	}
+
+	if len(names) > 0 {
+		c.header.Set(spec.HeaderAwaitedBy, strings.Join(names, ","))
 	}
 
 	ctx, cancel := context.WithTimeout(c.req.Context(), maxWait)

@@ -454,7 +454,7 @@ func setRolloutHeader(c *call, ids []string) {
 	}
 
 	if len(ids) == 0 && (c.query.Has("check") || c.query.Has("soak")) {
-		c.header.Add(spec.HeaderWarning, "this write began no rollout, so nothing is checked")
+		c.addWarnings([]string{"this write began no rollout, so nothing is checked"})
 	}
 
 	if c.rollout != nil && c.rollout.InWaves() {
@@ -462,8 +462,9 @@ func setRolloutHeader(c *call, ids []string) {
 	}
 
 	if ro := c.rollout; ro != nil && ro.Wave == 0 && len(ro.Revisions) > 1 && ro.Outcome == "" {
-		c.header.Add(spec.HeaderWarning,
-			"this changes the same objects as an open rollout, so it has joined that rollout and keeps its limits")
+		c.addWarnings([]string{
+			"this changes the same objects as an open rollout, so it has joined that rollout and keeps its limits",
+		})
 	}
 }
 

@@ -10,9 +10,14 @@ import (
 // authorizeRun checks the caller's permissions for an endpoint with a run handler, and refuses the options that only
 // reads and transactions support. It stores the scope in c.at and returns the view for the handler.
 func authorizeRun(c *call, view *state.View) (*state.View, error) {
-	if c.req.Header.Get(spec.HeaderIdempotencyKey) != "" {
-		return nil, model.Errorf(model.Invalid, "%s: this request takes no idempotency key: leave the header out",
-			spec.HeaderIdempotencyKey)
+	// A key tells clients and proxies that they may repeat the request. Only a transaction can record it, so a handler
+	// that changes something would run twice.
+	if c.req.Header.Get(spec.HeaderIdempotencyKey) != "" && c.endpoint.changes(c.req.Method) {
+		return nil, &model.Error{
+			Code:     model.Invalid,
+			Messages: []string{spec.HeaderIdempotencyKey + ": this request takes no idempotency key: omit the header"},
+			Paths:    []string{spec.HeaderIdempotencyKey},
+		}
 	}
 
 	if !c.endpoint.ownWait && (c.query.Has("index") || c.query.Has("wait")) {

@@ -64,10 +64,28 @@ func warnOfUnappliedTypes(all map[string]endpoint) {
 	}
 }
 
-// addWarnings adds a header for each warning that the response does not have yet.
+// The limits for the warnings of one response. A proxy replaces a response whose header is too large by an error, even
+// though the write has succeeded. By default, HAProxy accepts 101 fields and 15 KiB.
+const (
+	maxWarningHeaders = 50
+	maxWarningBytes   = 8 << 10
+)
+
+// addWarnings adds a header for each warning that the response does not have yet. Beyond the limits, it adds one
+// warning that says that others are missing.
 func (c *call) addWarnings(warnings []string) {
 	for _, warning := range warnings {
-		if !slices.Contains(c.header.Values(spec.HeaderWarning), warning) {
+		added := c.header.Values(spec.HeaderWarning)
+		warning = shorten(warning)
+		if slices.Contains(added, warning) {
+			continue
+		}
+
+		if len(added) >= maxWarningHeaders || len(strings.Join(added, ""))+len(warning) > maxWarningBytes {
+			warning = "there are more warnings, which appear when you have fixed these"
+		}
+
+		if !slices.Contains(added, warning) {
 			c.header.Add(spec.HeaderWarning, warning)
 		}
 	}

@@ -101,10 +101,7 @@ func runWrite(c *call) (reply, error) {
 
 	setRolloutHeader(c, rolloutIDs(c))
 	setRevisionHeader(c, result.index)
-	for _, warning := range c.warnings {
-		c.header.Add(spec.HeaderWarning, warning)
-	}
-
+	c.addWarnings(c.warnings)
 	return afterWrite(c, result)
 }
 

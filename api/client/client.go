@@ -362,7 +362,7 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 
 	once := func(key string) (response, error) { return c.once(ctx, route.Method, path, body, contentType, key, op) }
 	var resp response
-	if c.cfg.RetryFor == 0 || route.Method == spec.GET || route.NoTransaction {
+	if c.cfg.RetryFor == 0 || !route.TakesKey() {
 		// A request that is not retried needs no idempotency key.
 		resp, err = once("")
 	} else {
@@ -389,8 +389,8 @@ func (c *Client) reportRevision(header http.Header) {
 		c.cfg.Revision(number)
 	}
 
-	for _, value := range header.Values(spec.HeaderAwaitedBy) {
-		if name, err := url.PathUnescape(value); err == nil && c.cfg.AwaitedBy != nil {
+	for value := range strings.SplitSeq(header.Get(spec.HeaderAwaitedBy), ",") {
+		if name, err := url.PathUnescape(value); err == nil && name != "" && c.cfg.AwaitedBy != nil {
 			c.cfg.AwaitedBy(name)
 		}
 	}

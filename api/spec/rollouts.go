@@ -145,6 +145,7 @@ func rollouts() []Section {
 			Doc:      "returns the contents of a site that the server lacks, or else the differences. It changes nothing.",
 
 			NoTransaction: true,
+			ReadOnly:      true,
 		},
 		{
 			Name:     "sites.export",

@@ -54,8 +54,13 @@ type Row struct {
 
 	Public        bool // needs no credentials
 	Writes        bool // a GET that changes something, so it has a dry run
-	NoTransaction bool // changes something outside a transaction, so it takes no idempotency key
+	NoTransaction bool // not a GET, but runs outside a transaction, so it has no dry run
+	ReadOnly      bool // with NoTransaction: changes nothing, and is a POST only because it needs a body
 }
+
+// TakesKey reports whether a request may have an idempotency key, and can then be repeated safely. It is false for a
+// GET, which needs no key.
+func (r Row) TakesKey() bool { return r.Method != GET && (!r.NoTransaction || r.ReadOnly) }
 
 // Section is a table of the contract with its title.
 type Section struct {

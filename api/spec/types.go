@@ -120,8 +120,8 @@ const (
 	HeaderChanges   = "X-Muster-Changes"  // progress after waiting: "processed=3, failed=1, pending=0"
 )
 
-// HeaderAwaitedBy is in a response once for each environment that gets the new revision only by promotion. Its value is
-// the environment's percent-encoded name.
+// HeaderAwaitedBy lists the environments that get the new revision only by promotion. Their names are percent-encoded,
+// and separated by commas.
 const HeaderAwaitedBy = "X-Muster-Awaited-By"
 
 // HeaderIdempotencyKey identifies a request, so that it takes effect only once even if it is sent again.

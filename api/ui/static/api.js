@@ -97,7 +97,7 @@ export async function send(request) {
   // The browser would resolve these, and send a request for the environment ".." to its organization.
   if (/\/\.\.?(\/|$)/.test(path.split("?")[0])) throw new ApiError(400, ['"." and ".." are not names']);
   const isWrite = method !== "GET" && !request.query?.dry_run && !/\/_(preview|yaml)$/.test(path) && !anonymous;
-  let key = isWrite && !path.startsWith("/cluster") ? (request.key ?? randomKey()) : "";
+  let key = isWrite ? (request.key ?? randomKey()) : "";
   for (let attempt = 1; ; attempt++) {
     try {
       const answer = await sendOnce(request, key);
@@ -109,7 +109,7 @@ export async function send(request) {
         request.onConfirmed?.();
       } else if (error.status === 401 && !anonymous) {
         await waitForSignIn();
-      } else if (key && error.status === 400 && error.message.startsWith("Idempotency-Key")) {
+      } else if (key && error.paths?.includes("Idempotency-Key")) {
         key = ""; // this route is not a transaction, and nothing was done
       } else if (key && error.temporary && attempt < maxAttempts) {
         await new Promise((resolve) => setTimeout(resolve, error.retryAfter * 1000 || attempt * 500));
