@@ -125,6 +125,11 @@ func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest)
 			"autoAccept: RabbitMQ does not report the addresses of machines: accept them by hand, or use an enrollment token")
 	}
 
+	if len(c.srv.cfg.Login.Proxies) > 0 {
+		c.addWarnings([]string{"machines that connect through this server's load balancer are never accepted " +
+			"automatically, because it hides their addresses: accept them by hand, or use an enrollment token"})
+	}
+
 	return discoveryDoc(c, tx, at), nil
 }
 

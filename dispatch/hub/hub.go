@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -61,6 +62,9 @@ type Config struct {
 	// TurnAway reports whether agents should use another node. While it is true, the hub disconnects them and refuses new
 	// connections. It must not block. Nil: never.
 	TurnAway func() bool
+	// IsProxy reports whether an address belongs to a load balancer. The hub reports no address for the machines that
+	// connect through one. Nil: there is none.
+	IsProxy func(netip.Addr) bool
 }
 
 func (c *Config) defaults() {
@@ -68,6 +72,10 @@ func (c *Config) defaults() {
 
 	if c.TurnAway == nil {
 		c.TurnAway = func() bool { return false }
+	}
+
+	if c.IsProxy == nil {
+		c.IsProxy = func(netip.Addr) bool { return false }
 	}
 
 	c.Heartbeat = cmp.Or(c.Heartbeat, 15*time.Second)

@@ -205,9 +205,13 @@ func (ch *channel) route(m *message, mandatory bool) {
 // sourceProperties returns the properties that say who sent a message, and from which address. See bus.HubProduct.
 func (c *conn) sourceProperties() []byte {
 	const userID, appID = 1 << 4, 1 << 3
+	peer, _ := netip.ParseAddrPort(c.raw.RemoteAddr().String()) // zero if the connection is not over IP
+	source := peer.Addr().Unmap().WithZone("")
+
+	// Discovery accepts machines by this address, and anybody can connect from a load balancer's.
 	address := ""
-	if at, err := netip.ParseAddrPort(c.raw.RemoteAddr().String()); err == nil {
-		address = at.Addr().Unmap().WithZone("").String()
+	if source.IsValid() && !c.hub.cfg.IsProxy(source) {
+		address = source.String()
 	}
 
 	return (&encoder{}).short(userID | appID).shortstr(c.identity.User).shortstr(address).b

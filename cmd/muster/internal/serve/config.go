@@ -191,7 +191,8 @@ func (c *config) defineWeb(s *settings) {
 	s.StringVar(&c.Origins, "cors-origins", "", "origins that may use the REST API in a browser (CORS), "+
 		"like https://console.example.org, separated by commas (default: none)")
 	s.StringVar(&c.TrustedProxies, "trusted-proxies", "",
-		"load balancers whose X-Forwarded-For is trusted: addresses and networks separated by commas")
+		"addresses and networks of the load balancers, separated by commas; their X-Forwarded-For is trusted, and "+
+			"discovery never accepts a machine automatically that connects through them")
 	s.BoolVar(&c.ProxyProtocol, "proxy-protocol", false, "accept the PROXY protocol at --http from the trusted proxies")
 	s.StringVar(&c.AdminPasswordFile, "admin-password-file", "", "`file` with the password for the first administrator "+
 		"of a new cluster; an existing cluster ignores it (default: a random password, written to admin-password in the "+

@@ -384,14 +384,14 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	close(opened)
 	c := &core{cluster: node, stop: stop}
 	policy := bus.NewPolicy(agentKeys{node}, bus.PolicyOptions{})
-	m.serveAgents(coreCtx, c, policy, duties.streams)
-	hubs.Store(c.hub)
 	login, err := m.cfg.login()
 	allow, allowErr := m.cfg.webhookNetworks()
 	if err = errors.Join(err, allowErr); err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
 
+	m.serveAgents(coreCtx, c, policy, duties.streams, login.Proxies)
+	hubs.Store(c.hub)
 	if login.Mail != nil {
 		login.Mail = mailUnlessCopy{login.Mail, node}
 	}

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/dispatch/stream"
@@ -69,7 +70,9 @@ func (d *duties) dialHypervisor(ctx context.Context, a *model.Agent, vncPort int
 // serveAgents starts the embedded AMQP hub on the port for agents, and accepts the streams (byte connections to an
 // agent, such as SSH sessions) that other nodes forward from their agents. With an external broker, the port carries
 // only streams, and isn't open at all without --public-stream-url.
-func (m *server) serveAgents(ctx context.Context, c *core, auth hub.Authenticator, streams *stream.Switch) {
+func (m *server) serveAgents(
+	ctx context.Context, c *core, logins hub.Authenticator, streams *stream.Switch, proxies auth.Proxies,
+) {
 	n := c.cluster
 	c.serve(ctx, m, "the forwarding of streams", func() error { return streams.ServePeers(ctx, n.StreamListener()) })
 	if m.busLn == nil {
@@ -78,12 +81,13 @@ func (m *server) serveAgents(ctx context.Context, c *core, auth hub.Authenticato
 
 	// Without an authenticator, the hub refuses AMQP logins and only accepts streams.
 	if m.cfg.Bus != "" {
-		auth = nil
+		logins = nil
 	}
 
 	log := m.log.With("part", "hub")
 	c.hub = hub.New(hub.Config{
-		Auth:           auth,
+		Auth:           logins,
+		IsProxy:        proxies.Trusts,
 		Stream:         streams.Accept,
 		TurnAway:       n.TurnsClientsAway,
 		Organization:   agentKeys{n}.organization,
