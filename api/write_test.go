@@ -98,6 +98,17 @@ func TestKeyBelongsToOneRequest(t *testing.T) {
 		}
 	}
 
+	// A request that changes nothing may be repeated anyway, so it accepts a key.
+	if a := s.keyed("POST", inAcme+"/_compare", tried["sites.compare"], aKey); a.status != 200 {
+		t.Errorf("a comparison with a key: %d %s", a.status, a.body)
+	}
+
+	// The web interface recognizes this refusal by its paths.
+	if a := s.keyed("POST", "/account/sessions/", "{}", aKey); a.status != 400 ||
+		!strings.Contains(a.body, `"paths":["Idempotency-Key"]`) {
+		t.Errorf("a login with a key: %d %s", a.status, a.body)
+	}
+
 	if a := s.keyed("POST", "/cluster/leave", "", aKey); a.status != 400 && a.status != 501 {
 		t.Errorf("a request without a transaction accepts a key: %d %s", a.status, a.body)
 	}

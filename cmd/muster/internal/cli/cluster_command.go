@@ -72,7 +72,7 @@ func clusterCommand() command {
 
 Each command connects to the first node in --server that responds. To keep commands working while a
 node is down, list all nodes in --server or $MUSTER_SERVER, separated by commas.`,
-		example: "  muster cluster status --server n1:8000,n2:8000,n3:8000\n" +
+		example: "  muster cluster status --server https://n1:8000,https://n2:8000,https://n3:8000\n" +
 			"  muster cluster token create --uses 2 > token\n" +
 			"  muster cluster join 10.0.0.1:8001 --token-file token --server http://10.0.0.2:8000\n" +
 			"  muster cluster transfer-leadership n2",

@@ -36,7 +36,7 @@ The bundle contains no passwords, tokens, keys or setting values. Its logs do co
 users, organizations and hosts, and the addresses of clients.
 
 ` + bundleBySignal,
-		example: "  muster cluster debug bundle bundle.tar.gz --server n1:8000,n2:8000,n3:8000",
+		example: "  muster cluster debug bundle bundle.tar.gz --server https://n1:8000,https://n2:8000,https://n3:8000",
 	}
 }
 
