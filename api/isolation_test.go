@@ -349,25 +349,31 @@ func (w *twoOrganizations) exists(t *testing.T) {
 			continue
 		}
 
-		values := map[string]string{}
-		for _, key := range placeholders(r.Pattern) {
-			values[key], _ = w.acme.value(r, key)
-		}
-
-		path := spec.Path(r.Pattern, values)
-		if r.Name == "host.instance.files.show" {
-			path += "?path=/etc/motd"
-		} else if r.HasQuery("account") {
-			path += "?account=root"
-		}
-
+		path := w.pathOf(r)
 		if a := w.ask(admin, r.Method, path, ""); r.Name == "platforms.dhcp.show" && a.Code == http.StatusConflict {
 			continue // it has found the platform, but this server has no drivers
 		} else if a.Code != http.StatusOK && a.Code != http.StatusUpgradeRequired {
 			t.Errorf("%s %s (%s): %d %s: make it in newTwoOrganizations",
-				r.Method, spec.Path(r.Pattern, values), r.Name, a.Code, a.Body)
+				r.Method, path, r.Name, a.Code, a.Body)
 		}
 	}
+}
+
+// pathOf returns the path of a route for the objects of acme, with the query that the route requires.
+func (w *twoOrganizations) pathOf(r spec.Route) string {
+	values := map[string]string{}
+	for _, key := range placeholders(r.Pattern) {
+		values[key], _ = w.acme.value(r, key)
+	}
+
+	path := spec.Path(r.Pattern, values)
+	if r.Name == "host.instance.files.show" {
+		path += "?path=/etc/motd"
+	} else if r.HasQuery("account") {
+		path += "?account=root"
+	}
+
+	return path
 }
 
 // references checks that a body cannot refer to objects of another organization.

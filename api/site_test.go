@@ -43,6 +43,8 @@ type site struct {
 	api      *api.Server
 	server   *httptest.Server
 	browsers int // number of browsers created
+
+	transport http.RoundTripper // of raw; nil is the default
 }
 
 // logBuffer is a log that a test reads while the server writes.
@@ -214,6 +216,7 @@ func (s *site) raw(method, path, body string, headers ...string) answer {
 	}
 
 	noRedirect := &http.Client{
+		Transport:     s.transport,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	resp, err := noRedirect.Do(req)

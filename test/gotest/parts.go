@@ -83,6 +83,8 @@ func ciParts() []part {
 				lab("./test/demoprovision", "TestEmptyBIOSMachineIsInstalledOnce*"),       // PXE
 				lab("./test/deploy", "TestComposeWithRabbitMQ"),                           // Compose
 				lab("./test/machine", "TestHostIsInSyncOnlyIfItIs", "TestReadmeSite*"),    // guests
+				lab("./test/machine", "TestJourneyThroughHAProxy"),                        // the load balancer
+				lab("./test/lab/production", "Test*Fake*", "TestMachineBehind*"),          // its configuration
 				lab("./test/machine", "TestBadReleaseIsRolledBack"),                       // systemd
 				lab("./test/machine", "TestCertificateForTheExampleOfNginx"),              // certbot and Pebble
 				lab("./test/machine", "TestUnhealthyImageIsRolledBack"),                   // Podman

@@ -20,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/lab/guest"
+	"github.com/muster-hq/muster/test/lab/production"
 	"github.com/muster-hq/muster/test/site"
 )
 
@@ -49,6 +50,8 @@ type rig struct {
 	limit time.Duration // of each wait, if not the default
 	// system is the operating system of the guests that boot starts.
 	system guest.System
+	// cluster is set by startProduction. The administrator is then the organization's, who uses the load balancer.
+	cluster *production.Cluster
 }
 
 // start returns a rig whose guest is enrolled as host.
@@ -149,7 +152,14 @@ func (r *rig) must(err error) {
 
 // asAdministrator returns a command in whose environment muster works as the administrator.
 func (r *rig) asAdministrator(args ...string) *exec.Cmd {
-	cmd := r.net.Command(append([]string{"timeout", fmt.Sprint(cmp.Or(r.limit, limit).Seconds())}, args...)...)
+	args = append([]string{"timeout", fmt.Sprint(cmp.Or(r.limit, limit).Seconds())}, args...)
+	if r.cluster != nil {
+		cmd := r.cluster.Command(args...)
+		cmd.Dir = r.dir
+		return cmd
+	}
+
+	cmd := r.net.Command(args...)
 	cmd.Dir = r.dir
 	cmd.Env = []string{
 		"PATH=" + r.bin + ":" + os.Getenv("PATH"), "HOME=" + r.dir,

@@ -6,9 +6,9 @@ package site
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"os"
@@ -45,6 +45,10 @@ type Config struct {
 	StartLimit time.Duration
 	// Dial connects this process to the nodes; nil uses net.Dialer. A site in a network namespace needs it.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// TLS verifies nodes that serve HTTPS. It requires Dial, and their certificate in Args.
+	TLS *tls.Config
+	// DefaultPorts makes the nodes listen on the ports of a real installation. Place must give each its own address.
+	DefaultPorts bool
 }
 
 // Place says where one node runs. An empty field takes the value of Config.
@@ -74,26 +78,30 @@ type Node struct {
 	Gossip  string
 	BusAddr string
 	Admin   string // host:port of --admin-listen, or ""
+	scheme  string
 	join    bool
 }
 
+// URL returns the root URL of the node's web server.
+func (n *Node) URL() string { return n.scheme + "://" + n.HTTP }
+
 // API returns the root URL of the node's API.
-func (n *Node) API() string { return "http://" + n.HTTP + "/api" }
+func (n *Node) API() string { return n.URL() + "/api" }
 
 // BusURL returns the URL under which agents reach the node's embedded message bus.
 func (n *Node) BusURL() string { return "amqps://" + n.BusAddr }
 
-// Probe returns the HTTP status of a health endpoint of the node at address, or 0 without a response.
-func Probe(address, path string) int {
-	c := &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
-	resp, err := c.Get("http://" + address + path)
-	if err != nil {
-		return 0
+// Events returns the end of the node's log, without the requests, which would crowd out everything else.
+func (n *Node) Events() string {
+	text, _ := os.ReadFile(n.Log) // a node that has not started has no log
+	var lines []string
+	for line := range strings.Lines(string(text)) {
+		if !strings.Contains(line, `"msg":"request"`) {
+			lines = append(lines, line)
+		}
 	}
 
-	_, _ = io.Copy(io.Discard, resp.Body)
-	_ = resp.Body.Close()
-	return resp.StatusCode
+	return strings.Join(lines[max(0, len(lines)-60):], "")
 }
 
 // Agent is one agent process.
@@ -125,7 +133,7 @@ func Start(ctx context.Context, cfg Config) (*Site, error) {
 	if cfg.Dial != nil {
 		s.http = &http.Client{
 			Timeout:   time.Minute,
-			Transport: &http.Transport{DialContext: cfg.Dial, IdleConnTimeout: time.Minute},
+			Transport: &http.Transport{DialContext: cfg.Dial, TLSClientConfig: cfg.TLS, IdleConnTimeout: time.Minute},
 		}
 	}
 
@@ -140,7 +148,12 @@ func Start(ctx context.Context, cfg Config) (*Site, error) {
 	}
 
 	for i := range cfg.Nodes {
-		n, err := s.newNode(i, ports[5*i:5*i+5])
+		own := ports[5*i : 5*i+5]
+		if cfg.DefaultPorts {
+			own = []int{8000, 8001, 8002, 5671, 8003}
+		}
+
+		n, err := s.newNode(i, own)
 		if err != nil {
 			return nil, err
 		}
@@ -178,7 +191,12 @@ func (s *Site) newNode(i int, ports []int) (*Node, error) {
 		Cluster: at(1),
 		Gossip:  at(2),
 		BusAddr: at(3),
+		scheme:  "http",
 		join:    i > 0,
+	}
+
+	if s.cfg.TLS != nil {
+		n.scheme = "https"
 	}
 
 	argv := append([]string{}, place.Prefix...)
