@@ -33,7 +33,6 @@ type golden struct {
 	line, want string
 	until      bool           // repeated until it prints that
 	do         func(*comodit) // called instead of a command
-	outside    bool           // has an effect outside of the cluster, so HAProxy does not repeat it
 }
 
 // until returns a command that is repeated until it prints the text.
@@ -56,7 +55,8 @@ type comodit struct {
 	t         *testing.T
 	dir, home string
 
-	machines string // directory of simulated machines
+	machines    string // directory of simulated machines
+	certificate string // file with the server's certificate, if it serves HTTPS
 
 	in     *json.Encoder
 	out    *json.Decoder
@@ -127,8 +127,14 @@ func (c *comodit) command(script string, args ...string) *exec.Cmd {
 		c.t.Fatal(err)
 	}
 
-	cmd := exec.CommandContext(c.t.Context(), "/usr/bin/python3",
-		append([]string{at}, args...)...) //nolint:gosec // the test's own arguments
+	argv := append([]string{"/usr/bin/python3", at}, args...)
+	if c.certificate != "" {
+		// The client uploads with libcurl, which trusts only this file.
+		const trust = `mount --bind "$0" /etc/ssl/certs/ca-certificates.crt && SSL_CERT_FILE=$0 exec "$@"`
+		argv = append([]string{"unshare", "--mount", "sh", "-c", trust, c.certificate}, argv...)
+	}
+
+	cmd := exec.CommandContext(c.t.Context(), argv[0], argv[1:]...)
 	cmd.Dir = c.home
 	cmd.Env = append(os.Environ(), "HOME="+c.home, "EDITOR="+filepath.Join(c.home, "editor"), "VISUAL=",
 		"PYTHONPATH="+c.dir, "PYTHONDONTWRITEBYTECODE=1")

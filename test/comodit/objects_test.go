@@ -255,10 +255,6 @@ func goldenDefinitions() []golden {
 		{`applications|gits|delete|acme|web|site|--force`, ""},
 	}...)
 
-	for i := range out {
-		out[i].outside = strings.Contains(out[i].line, "|actions|run|")
-	}
-
 	return out
 }
 
@@ -314,11 +310,6 @@ func goldenRuns() []golden {
 		{`organizations|pipelines|delete|acme|p|--force`, ""},
 		{`organizations|pipelines|list|acme`, "No entities to list"},
 	}...)...)
-
-	// The logs list the runs, so a test that omits the runs has to omit the lists too.
-	for i := range out {
-		out[i].outside = strings.Contains(out[i].line, "|actions|run|") || strings.Contains(out[i].line, "-logs|list|")
-	}
 
 	return out
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// agent is a real agent on a host of its own. It knows the addresses of all nodes.
+// agent is a real agent on a host of its own.
 type agent struct {
 	*site.Agent
 	host *guest.Host
@@ -31,27 +31,39 @@ const marker = `{
 	"handlers": [{"name": "mark", "on": ["mark"], "do": [{"action": "update", "resource": "file://mark"}]}]
 }`
 
-// startAgents starts one agent for each node, and installs marker on their hosts.
+// startAgents starts one agent for each node, which all connect to the nodes directly, and a last one that can reach
+// only the load balancer. It installs marker on their hosts.
 func (l *lab) startAgents() {
 	ctx := l.t.Context()
-	admin := l.client(l.frontAddr)
+	admin := l.client(l.frontAPI)
 	create := func(name string, params map[string]string, body any) {
 		l.retryCall(admin, client.Op{Name: name, Params: params, Body: body}, nil)
 	}
 
-	create("organizations.create", nil, map[string]string{"name": l.site.Org})
 	create("environments.create", l.site.Params(), map[string]string{"name": l.site.Env})
 	create("applications.create", l.site.Params(), json.RawMessage(marker))
 	l.retryCall(admin, l.markOp("settings.create", "first"), nil)
-	token, err := l.site.EnrollToken(ctx, len(l.hosts))
+	token, err := l.site.EnrollToken(ctx, len(l.hosts)+1)
 	l.must(err, admin.UploadApplicationFile(ctx, l.site.Org, "marker", "mark", []byte("${mark}")))
 
-	for i := range l.hosts {
+	for i := range len(l.hosts) + 1 {
+		var buses []string
+		unreachable := []*guest.Host{l.balancer.Host}
+		if i == len(l.hosts) {
+			buses = []string{l.balancer.BusURL}
+			unreachable = l.hosts
+		}
+
 		a := &agent{host: l.net.NewHost(l.t)}
+		for _, h := range unreachable {
+			l.must(run(a.host.Command("ip", "route", "add", "unreachable", h.Address), ""))
+		}
+
 		a.Agent, err = l.site.StartAgent(site.AgentConfig{
 			Host:      fmt.Sprint("web", i+1),
 			TokenFile: token,
-			Root:      filepath.Join(filepath.Dir(l.node(i).Dir), fmt.Sprint("root", i+1)),
+			Buses:     buses,
+			Root:      filepath.Join(filepath.Dir(l.node(0).Dir), fmt.Sprint("root", i+1)),
 			Prefix:    []string{"ip", "netns", "exec", a.host.Name},
 		})
 		l.must(err)
@@ -77,7 +89,7 @@ func (l *lab) markOp(name, value string) client.Op {
 
 // setMark changes the setting of marker through the load balancer. It tries again until that succeeds.
 func (l *lab) setMark(value string) error {
-	admin := l.client(l.frontAddr)
+	admin := l.client(l.frontAPI)
 	return poll.Wait(l.t.Context(), "a change for the agents", limit, func(ctx context.Context) (bool, error) {
 		ctx, cancel := context.WithTimeout(ctx, probeLimit)
 		defer cancel()

@@ -112,7 +112,7 @@ func newClients(l *lab, org string) *clients {
 
 // newOrganization creates an organization, and returns a client with an API key for it.
 func (l *lab) newOrganization(org string) *client.Client {
-	admin := l.client(l.frontAddr)
+	admin := l.client(l.frontAPI)
 	l.retryCall(admin, client.Op{Name: "organizations.create", Body: map[string]string{"name": org}}, nil)
 	l.retryCall(admin, client.Op{
 		Name:   "environments.create",
@@ -128,7 +128,7 @@ func (l *lab) newOrganization(org string) *client.Client {
 	}
 
 	l.retryCall(admin, op, &key)
-	return l.clientOf(client.Config{URL: "http://" + l.frontAddr + "/api", AppKey: key.Token, HTTP: l.http})
+	return l.clientOf(client.Config{URL: l.frontAPI, AppKey: key.Token, HTTP: l.http})
 }
 
 func (c *clients) now() int64 { return time.Since(c.begin).Nanoseconds() }
@@ -285,7 +285,7 @@ func (c *clients) createSetting() {
 // settings returns the organization's settings as a node reports them: the values, and the complete response.
 func (c *clients) settings(node int) (map[string]string, string) {
 	c.l.t.Helper()
-	at := c.l.client(c.l.site.Nodes[node].HTTP)
+	at := c.l.client(c.l.site.Nodes[node].API())
 	var text []byte
 	c.l.waitFor("the settings on node "+c.l.site.Nodes[node].Name, func(ctx context.Context) (bool, error) {
 		err := at.Call(ctx, c.op("settings.list", "", nil), &text)

@@ -319,6 +319,6 @@ func (l *lab) answersReady(ctx context.Context, i int) bool {
 		return false
 	}
 
-	resp, err := l.http.Get("http://" + l.node(i).HTTP + "/readyz")
+	resp, err := l.http.Get(l.node(i).URL() + "/readyz")
 	return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
 }

@@ -7,11 +7,9 @@
 package torture
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -31,6 +29,7 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/lab/guest"
+	"github.com/muster-hq/muster/test/lab/production"
 	"github.com/muster-hq/muster/test/site"
 )
 
@@ -39,18 +38,18 @@ const limit = 60 * time.Second
 
 // lab is a cluster of three nodes, each on a host of its own, and a load balancer on another host.
 type lab struct {
-	t         *testing.T
-	net       *guest.Network
-	hosts     []*guest.Host
-	disks     []*disk
-	logs      []*logPipe
-	agents    []*agent
-	site      *site.Site
-	http      *http.Client // connects from the network's namespace
-	frontAddr string       // address of the load balancer
+	t        *testing.T
+	net      *guest.Network
+	hosts    []*guest.Host
+	disks    []*disk
+	logs     []*logPipe
+	agents   []*agent
+	site     *site.Site
+	http     *http.Client // connects from the network's namespace
+	balancer *production.Balancer
+	frontAPI string // URL of the API at the load balancer
 
-	leaderAddr   string // address where the load balancer routes requests to the leader
-	leaderWrites int    // number of writes sent to leaderAddr
+	leaderWrites int // number of writes that checkLeaderRouting has sent
 }
 
 // disk is the file system of one node. Its device can be slowed down, and it can be filled.
@@ -63,59 +62,31 @@ type disk struct {
 // newLab starts the cluster and the load balancer. It skips the test where that is not possible.
 func newLab(t *testing.T, bin string) *lab {
 	t.Helper()
-	l := &lab{t: t, net: guest.NewNetwork(t)}
-	for _, tool := range []string{"haproxy", "nft", "tc", "ss", "mkfs.ext4", "fsfreeze"} {
+	for _, tool := range []string{"nft", "tc", "ss", "mkfs.ext4", "fsfreeze"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			guest.Skip(t, tool+" is not installed (scripts/setup-lab installs it)")
 		}
 	}
 
+	b := production.StartBalancer(t, production.HAProxy)
+	l := &lab{t: t, net: b.Network, hosts: b.NodeHosts, http: b.HTTP, balancer: b, frontAPI: b.URL + "/api"}
 	dir := t.TempDir()
-	for i := range 3 {
-		l.hosts = append(l.hosts, l.net.NewHost(t))
-		l.disks = append(l.disks, newDisk(t, filepath.Join(dir, fmt.Sprintf("n%d", i+1), "data"), l.hosts[i].Name))
-		l.logs = append(l.logs, newLogPipe(t, filepath.Join(dir, fmt.Sprintf("n%d", i+1), "log")))
+	for i, host := range l.hosts {
+		node := filepath.Join(dir, fmt.Sprintf("n%d", i+1))
+		l.disks = append(l.disks, newDisk(t, filepath.Join(node, "data"), host.Name))
+		l.logs = append(l.logs, newLogPipe(t, filepath.Join(node, "log")))
 	}
 
-	dial := func(_ context.Context, _, address string) (net.Conn, error) { return l.net.Dial(address) }
-	l.http = &http.Client{
-		Timeout:   time.Minute,
-		Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute},
-	}
-
-	var err error
-	l.site, err = site.Start(t.Context(), site.Config{
-		Bin:   bin,
-		Dir:   dir,
-		Nodes: 3,
-		Args:  []string{"--raft-snapshot-mib", "4"},
-		Dial:  dial,
-		Place: func(i int) site.Place {
+	l.site = production.Start(t, b, production.Config{
+		Bin:  bin,
+		Dir:  dir,
+		Args: []string{"--raft-snapshot-mib", "4"},
+		Prefix: func(i int) []string {
 			clock := []string{"env", "MUSTER_TEST_CLOCK_FILE=" + l.clockFile(i)}
-			prefix := slices.Concat(clock, l.logs[i].prefix(), l.disks[i].prefix(l.hosts[i]))
-			return site.Place{Host: l.hosts[i].Address, Prefix: prefix}
+			return slices.Concat(clock, l.logs[i].prefix(), l.disks[i].prefix())
 		},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	t.Cleanup(func() {
-		if t.Failed() {
-			for _, n := range l.site.Nodes {
-				t.Logf("== %s\n%s", n.Name, logTail(n))
-			}
-
-			for _, a := range l.site.Agents {
-				t.Logf("== %s\n%s", a.Host, a.Tail())
-			}
-		}
-
-		_ = l.site.Stop()
-		l.saveLogs()
-	})
-
-	l.startHAProxy(dir)
+	}).Site
+	t.Cleanup(l.saveLogs)
 	return l
 }
 
@@ -145,19 +116,6 @@ func (l *lab) saveLogs() {
 			l.t.Log(err)
 		}
 	}
-}
-
-// logTail returns the end of a node's log, without requests.
-func logTail(n *site.Node) string {
-	text, _ := os.ReadFile(n.Log)
-	var lines []string
-	for line := range strings.Lines(string(text)) {
-		if !strings.Contains(line, `"msg":"request"`) {
-			lines = append(lines, line)
-		}
-	}
-
-	return strings.Join(lines[max(0, len(lines)-60):], "")
 }
 
 // newDisk creates a file system in a file and mounts it on dir.
@@ -208,13 +166,10 @@ func newDisk(t *testing.T, dir, group string) *disk {
 	return d
 }
 
-// prefix returns the start of a node's command line, which enters the namespace and the control group that
-// limitWrites slows down.
-func (d *disk) prefix(h *guest.Host) []string {
-	script := "echo $$ > " + d.group + `/cgroup.procs && exec "$@"`
-
-	// The namespace has another /sys, so enter the group first.
-	return []string{"sh", "-c", script, "sh", "ip", "netns", "exec", h.Name}
+// prefix returns the start of a node's command line, which enters the control group that limitWrites slows down. It
+// must come before the node enters its namespace, which has another /sys.
+func (d *disk) prefix() []string {
+	return []string{"sh", "-c", "echo $$ > " + d.group + `/cgroup.procs && exec "$@"`, "sh"}
 }
 
 // limitWrites limits the writes per second to the disk's device; 0 removes the limit.
@@ -261,91 +216,15 @@ func (d *disk) fill() error {
 // free releases the space that fill took.
 func (d *disk) free() error { return os.Remove(filepath.Join(d.dir, "ballast")) }
 
-const (
-	frontPort  = "8000"
-	leaderPort = "8009" // routes to the leader
-)
-
-// startHAProxy starts HAProxy as load balancer of the nodes.
-func (l *lab) startHAProxy(dir string) {
-	h := l.net.NewHost(l.t)
-	l.frontAddr = net.JoinHostPort(h.Address, frontPort)
-	l.leaderAddr = net.JoinHostPort(h.Address, leaderPort)
-	var cfg strings.Builder
-	fmt.Fprintf(&cfg, `global
-	maxconn 1000
-defaults
-	mode http
-	timeout connect 500ms
-	timeout client 20s
-	timeout server 10s
-	timeout check 500ms
-	option redispatch
-	retries 2
-frontend api
-	bind %s
-	default_backend nodes
-backend nodes
-	balance roundrobin
-	option httpchk GET /readyz
-`, l.frontAddr)
-	servers := func() {
-		for _, n := range l.site.Nodes {
-			fmt.Fprintf(&cfg, "\tserver %s %s check inter 200 fall 2 rise 2\n", n.Name, n.HTTP)
-		}
-	}
-
-	servers()
-	fmt.Fprintf(&cfg, `frontend writes
-	bind %s
-	default_backend leader
-backend leader
-	option httpchk GET /leaderz
-`, l.leaderAddr)
-	servers()
-	file := filepath.Join(dir, "haproxy.cfg")
-	if err := os.WriteFile(file, []byte(cfg.String()), 0o600); err != nil {
-		l.t.Fatal(err)
-	}
-
-	cmd := h.Command("haproxy", "-db", "-f", file)
-	var output bytes.Buffer
-	cmd.Stdout = &output
-	cmd.Stderr = &output
-	if err := cmd.Start(); err != nil {
-		l.t.Fatal(err)
-	}
-
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		_ = cmd.Wait()
-	}()
-
-	l.t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		<-ended
-		if l.t.Failed() {
-			l.t.Logf("== haproxy\n%s", output.String())
-		}
-	})
-
-	c := l.client(l.frontAddr)
-	l.waitFor("HAProxy to serve", func(ctx context.Context) (bool, error) {
-		_, err := client.List[map[string]any](ctx, c, client.Op{Name: "users.list"})
-		return err == nil, err
-	})
-}
-
-// client returns a client for the node or load balancer at addr, logged in as the first administrator.
-func (l *lab) client(addr string) *client.Client {
+// client returns a client for the node or load balancer with this API URL, logged in as the first administrator.
+func (l *lab) client(api string) *client.Client {
 	pw, err := os.ReadFile(l.site.AdminPasswordFile())
 	if err != nil {
 		l.t.Fatal(err)
 	}
 
 	return l.clientOf(client.Config{
-		URL:      "http://" + addr + "/api",
+		URL:      api,
 		User:     "admin",
 		Password: strings.TrimSpace(string(pw)),
 		HTTP:     l.http,
@@ -389,13 +268,14 @@ func (l *lab) waitReady() {
 }
 
 // checkLeaderRouting waits until exactly one node reports at /leaderz that it leads. Then it checks that a
-// write to leaderAddr succeeds.
+// write to that node succeeds, as it would through a proxy that routes by /leaderz.
 func (l *lab) checkLeaderRouting() {
 	l.t.Helper()
+	var leader *site.Node
 	l.waitFor("one node to report at /leaderz that it leads", func(ctx context.Context) (bool, error) {
 		leaders := 0
 		for _, n := range l.site.Nodes {
-			req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.HTTP+"/leaderz", nil)
+			req, err := http.NewRequestWithContext(ctx, http.MethodGet, n.URL()+"/leaderz", nil)
 			if err != nil {
 				return false, err
 			}
@@ -410,6 +290,7 @@ func (l *lab) checkLeaderRouting() {
 			}
 
 			if resp.StatusCode == http.StatusOK {
+				leader = n
 				leaders++
 			}
 		}
@@ -422,7 +303,7 @@ func (l *lab) checkLeaderRouting() {
 	})
 
 	l.leaderWrites++
-	l.retryCall(l.client(l.leaderAddr),
+	l.retryCall(l.client(leader.API()),
 		client.Op{Name: "organizations.create", Body: map[string]string{"name": fmt.Sprint("routed", l.leaderWrites)}}, nil)
 }
 

@@ -24,7 +24,7 @@ func (r *torture) claimant() string {
 	statuses := make([]*spec.ClusterStatus, len(r.site.Nodes))
 	var wg sync.WaitGroup
 	for i, n := range r.site.Nodes {
-		at := r.client(n.HTTP)
+		at := r.client(n.API())
 		wg.Go(func() {
 			var status spec.ClusterStatus
 			if at.Call(ctx, client.Op{Name: "cluster.show"}, &status) == nil {

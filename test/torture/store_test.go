@@ -83,7 +83,7 @@ func (c *clients) checkFiles(last int) {
 	files := slices.Clone(c.files[max(len(c.files)-last, 0):])
 	c.mu.Unlock()
 	for _, node := range c.l.site.Nodes {
-		at := c.l.client(node.HTTP)
+		at := c.l.client(node.API())
 		for _, n := range files {
 			var got []byte
 			c.l.waitFor("a file on "+node.Name, func(ctx context.Context) (_ bool, err error) {
@@ -214,7 +214,7 @@ func (l *lab) damage(c *clients, how func(path string) error) (end func() int) {
 	before, err := os.ReadFile(n.Log)
 	l.must(err, n.Start())
 	l.waitFor("the damaged node to stop", func(ctx context.Context) (bool, error) {
-		_ = l.client(n.HTTP).Stream(ctx, client.Op{Name: "cluster.snapshot.save"}, nil, 0, io.Discard) // reads all rows
+		_ = l.client(n.API()).Stream(ctx, client.Op{Name: "cluster.snapshot.save"}, nil, 0, io.Discard) // reads all rows
 		return !n.Running(), nil
 	})
 
@@ -225,7 +225,7 @@ func (l *lab) damage(c *clients, how func(path string) error) (end func() int) {
 
 	return func() int {
 		var token spec.JoinToken
-		l.retryCall(l.client(l.frontAddr),
+		l.retryCall(l.client(l.frontAPI),
 			client.Op{Name: "cluster.token", Body: spec.JoinTokenRequest{Expires: "1h"}}, &token)
 		l.must(os.WriteFile(filepath.Join(filepath.Dir(n.Dir), "join-token"), []byte(token.Token), 0o600),
 			os.RemoveAll(filepath.Join(l.disks[i].dir, "cluster")), n.Start())

@@ -89,10 +89,11 @@ func (u *upgrade) setBuild(i int, program string) {
 }
 
 // newUpgrade starts up to three nodes of the previous release. The new build is today's source with the given tags.
-// Connections to frontAddr go to any node that accepts them, as with a load balancer.
+// Connections to frontAPI go to any node that accepts them, as with a load balancer.
 func newUpgrade(t *testing.T, nodes int, tags string) *upgrade {
 	t.Helper()
-	u := &upgrade{lab: &lab{t: t, frontAddr: "any:1"}, packages: t.TempDir()}
+	const frontAddr = "any:1"
+	u := &upgrade{lab: &lab{t: t, frontAPI: "http://" + frontAddr + "/api"}, packages: t.TempDir()}
 	u.old = build(t, previousRelease(t), oldVersion, "nomsgpack")
 	u.new = build(t, "../..", newVersion, tags)
 	for i := range u.bins {
@@ -103,7 +104,7 @@ func newUpgrade(t *testing.T, nodes int, tags string) *upgrade {
 	var turn atomic.Int64
 	dial := func(ctx context.Context, network, addr string) (c net.Conn, err error) {
 		var d net.Dialer
-		if addr != u.frontAddr {
+		if addr != frontAddr {
 			return d.DialContext(ctx, network, addr)
 		}
 
@@ -138,7 +139,7 @@ func newUpgrade(t *testing.T, nodes int, tags string) *upgrade {
 	t.Cleanup(func() {
 		if t.Failed() {
 			for _, n := range u.site.Nodes {
-				t.Logf("== %s\n%s", n.Name, logTail(n))
+				t.Logf("== %s\n%s", n.Name, n.Events())
 			}
 		}
 
@@ -152,7 +153,7 @@ func newUpgrade(t *testing.T, nodes int, tags string) *upgrade {
 // clusterSchema returns the schema version of the cluster as node i reports it, or 0 if it does not answer.
 func (u *upgrade) clusterSchema(i int) int {
 	var text json.RawMessage
-	if u.client(u.site.Nodes[i].HTTP).Call(u.t.Context(), client.Op{Name: "cluster.show"}, &text) != nil {
+	if u.client(u.site.Nodes[i].API()).Call(u.t.Context(), client.Op{Name: "cluster.show"}, &text) != nil {
 		return 0
 	}
 
@@ -176,7 +177,7 @@ func (u *upgrade) makeLeader(i int) {
 			return true, nil
 		}
 
-		return false, u.client(u.frontAddr).Call(ctx,
+		return false, u.client(u.frontAPI).Call(ctx,
 			client.Op{Name: "cluster.transfer", Body: spec.LeaderRequest{To: name}}, nil)
 	})
 }
@@ -201,7 +202,7 @@ func (u *upgrade) run() {
 		lost, acked := c.countLost()
 		for _, n := range u.site.Nodes {
 			if !n.Running() {
-				t.Errorf("%s has exited:\n%s", n.Name, logTail(n))
+				t.Errorf("%s has exited:\n%s", n.Name, n.Events())
 			}
 		}
 

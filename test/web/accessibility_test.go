@@ -106,6 +106,7 @@ func runShownCommand(p *Page, more string) {
 		"PATH=" + lab.Bin(p.t),
 		"HOME=" + home,
 		"MUSTER_SERVER=" + s.URL + "/api",
+		"SSL_CERT_FILE=" + s.certificate,
 		"MUSTER_USER=" + s.User,
 		"MUSTER_PASSWORD_FILE=" + home + "/password",
 	}

@@ -192,7 +192,7 @@ func countEvents(s *Server) *atomic.Int64 {
 	must(s.t, err)
 	req.SetBasicAuth(s.User, s.Password)
 	req.Header.Set("Accept", "text/event-stream")
-	res, err := http.DefaultClient.Do(req)
+	res, err := s.client().Do(req)
 	must(s.t, err)
 	var events atomic.Int64
 	go func() {

@@ -3,7 +3,8 @@
 // Package web tests the web interface in Chromium, against the built server.
 //
 // MUSTER_TEST_BIN names a directory with built programs, which replaces make build. With MUSTER_UI_DIR they serve the
-// interface from that directory. MUSTER_WEB_SHOTS names a directory for screenshots.
+// interface from that directory. MUSTER_WEB_SHOTS names a directory for screenshots. With MUSTER_WEB_BALANCER=1, each
+// test that would use the shared server gets three nodes behind HAProxy instead, which needs root.
 package web
 
 import (
@@ -28,6 +29,8 @@ const repository = "../.."
 type Lab struct {
 	browser func() (context.Context, error)
 
+	farmServer func() (dir string, err error) // builds the server for MUSTER_WEB_BALANCER
+
 	startShared sync.Once
 	shared      *Server
 	sharedErr   error
@@ -45,6 +48,7 @@ type Lab struct {
 func NewLab() *Lab {
 	l := &Lab{stopBrowser: func() {}, stopServer: func() {}}
 	l.browser = sync.OnceValues(l.startBrowser)
+	l.farmServer = sync.OnceValues(l.buildFarmServer)
 	return l
 }
 
@@ -88,7 +92,7 @@ func (l *Lab) startBrowser() (context.Context, error) {
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path),
 		chromedp.NoSandbox, chromedp.DisableGPU,
 		chromedp.WSURLReadTimeout(2*time.Minute), chromedp.Flag("disable-component-update", true),
-		chromedp.Flag("no-proxy-server", true),
+		chromedp.Flag("no-proxy-server", true), chromedp.IgnoreCertErrors,
 		chromedp.Flag("font-render-hinting", "none"), chromedp.Flag("host-resolver-rules", "MAP *.test 127.0.0.1"))
 	allocator, stop := chromedp.NewExecAllocator(context.Background(), options...)
 

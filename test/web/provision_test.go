@@ -204,17 +204,26 @@ func TestScreenOfQEMUIsDrawnUnderThePolicy(t *testing.T) {
 	must(t, qemu.Start())
 	t.Cleanup(qemu.Kill)
 	waitForListener(t, vnc)
-	node := strings.TrimPrefix(s.URL, "http://")
-	proxy := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
-		r.Out.URL.Scheme = "http"
-		r.Out.URL.Host = node
+	node, err := url.Parse(s.URL)
+	must(t, err)
+	proxy := httptest.NewUnstartedServer(&httputil.ReverseProxy{Transport: s.client().Transport, Rewrite: func(r *httputil.ProxyRequest) {
+		r.Out.URL.Scheme = node.Scheme
+		r.Out.URL.Host = node.Host
 		if strings.HasSuffix(r.In.URL.Path, "/web-01/machine/vnc/ws") {
 			r.Out.URL = &url.URL{Scheme: "http", Host: vnc, Path: "/"}
 		}
 	}})
 
+	// A server with HTTPS sets cookies that the browser sends only over HTTPS.
+	if node.Scheme == "https" {
+		proxy.StartTLS()
+	} else {
+		proxy.Start()
+	}
+
 	t.Cleanup(func() { _ = proxy.Config.Close() }) // does not wait for the event stream
 	s.URL = proxy.URL
+	s.http = proxy.Client()
 
 	p := s.Open(shopHost + "/machine?view=screen")
 	p.Click("Connect")

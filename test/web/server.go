@@ -19,6 +19,8 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/lab/farm"
+	"github.com/muster-hq/muster/test/lab/production"
 	"github.com/muster-hq/muster/test/site"
 )
 
@@ -33,12 +35,21 @@ type Server struct {
 	t     testing.TB
 	lab   *Lab
 	async bool // lets the server store requests that a gate holds back
+
+	http        *http.Client // nil for a server without HTTPS
+	certificate string       // file with the certificate of a server with HTTPS
 }
 
 // Organization creates an organization with the environment Production on the shared server, which simulates machines.
 func (l *Lab) Organization(t testing.TB, name string) *Server {
 	t.Helper()
 	bin := l.Bin(t)
+	if os.Getenv("MUSTER_WEB_BALANCER") != "" {
+		s := l.startFarm(t)
+		s.CreateOrganization(name)
+		return s
+	}
+
 	l.startShared.Do(func() { l.shared, l.stopServer, l.sharedErr = l.startDev(bin) })
 	must(t, l.sharedErr)
 	s := *l.shared
@@ -46,6 +57,40 @@ func (l *Lab) Organization(t testing.TB, name string) *Server {
 	s.CreateOrganization(name)
 	return &s
 }
+
+// startFarm starts three nodes behind HAProxy for this test alone. They simulate machines like muster dev.
+func (l *Lab) startFarm(t testing.TB) *Server {
+	t.Helper()
+	bin, err := l.farmServer()
+	must(t, err)
+
+	dir := t.TempDir()
+	s := l.Behind(t, farm.StartCluster(t, bin, filepath.Join(dir, "machines"), "--agent-packages", dir))
+	s.Dir = dir
+	return s
+}
+
+// buildFarmServer builds the program for startFarm in a directory that Close removes.
+func (l *Lab) buildFarmServer() (string, error) {
+	dir, err := os.MkdirTemp("", "muster-web")
+	if err != nil {
+		return "", err
+	}
+
+	l.stopServer = func() { os.RemoveAll(dir) }
+	return dir, farm.BuildServer(context.Background(), dir)
+}
+
+// Behind returns the server of a cluster that is exposed on the loopback interface, as its administrator sees it.
+func (l *Lab) Behind(t testing.TB, cluster *production.Cluster) *Server {
+	t.Helper()
+	s := &Server{URL: cluster.URL, User: "admin", t: t, lab: l, http: cluster.HTTP, certificate: cluster.CertificateFile}
+	must(t, s.readPassword(cluster.Site.AdminPasswordFile()))
+	return s
+}
+
+// client returns an HTTP client that trusts the server.
+func (s *Server) client() *http.Client { return cmp.Or(s.http, http.DefaultClient) }
 
 // Dev starts muster dev --simulate for this test alone. It has the organization Dev with the environment Default.
 func (l *Lab) Dev(t testing.TB, args ...string) *Server {
@@ -209,7 +254,7 @@ func (s *Server) send(method, path, kind string, body io.Reader) (int, string) {
 		req.Header.Set("Prefer", "respond-async")
 	}
 
-	res, err := http.DefaultClient.Do(req)
+	res, err := s.client().Do(req)
 	must(s.t, err)
 	defer res.Body.Close()
 

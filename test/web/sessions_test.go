@@ -166,7 +166,9 @@ func TestTerminalSaysWhyItEndsOrIsRefused(t *testing.T) {
 	wantAbsent(t, "the sessions of a user", p.Text(), "Play")
 
 	deployer := s.NewUser("shell-deployer", "{O}/groups/deployers")
-	outsider := lab.Organization(t, "Other terminal").NewUser("shell-outsider", "{O}/groups/admin")
+	other := *s
+	other.CreateOrganization("Other terminal")
+	outsider := other.NewUser("shell-outsider", "{O}/groups/admin")
 	for _, c := range []struct {
 		as     *Server
 		origin string
@@ -176,7 +178,7 @@ func TestTerminalSaysWhyItEndsOrIsRefused(t *testing.T) {
 		req.SetBasicAuth(c.as.User, c.as.Password)
 		address := s.URL + "/api/organizations/" + strings.ReplaceAll(s.Org, " ", "%20") +
 			"/environments/Production/hosts/open/terminal"
-		if _, res, err := websocket.Dial(t.Context(), address, &websocket.DialOptions{HTTPHeader: req.Header}); res == nil ||
+		if _, res, err := websocket.Dial(t.Context(), address, &websocket.DialOptions{HTTPHeader: req.Header, HTTPClient: s.client()}); res == nil ||
 			res.StatusCode != c.want {
 			t.Errorf("%s from %s: %v, want %d", c.as.User, c.origin, err, c.want)
 		}

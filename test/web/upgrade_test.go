@@ -6,12 +6,10 @@ import (
 	"bytes"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 
-	"github.com/muster-hq/muster/internal/freeport"
-	"github.com/muster-hq/muster/test/site"
+	"github.com/muster-hq/muster/test/lab/production"
 )
 
 // otherBuild returns a copy of the server in which one embedded file differs, so its interface has another digest.
@@ -25,55 +23,17 @@ func otherBuild(t *testing.T, program string) string {
 	return other
 }
 
-// startBalancer starts an HAProxy that sends each request to the next node, and returns its URL.
-func startBalancer(t *testing.T, nodes *site.Site) string {
-	t.Helper()
-	program, err := exec.LookPath("haproxy")
-	if err != nil {
-		t.Skip("there is no HAProxy: apt-get install haproxy")
-	}
-
-	ports, err := freeport.Take("127.0.0.1", 1)
-	must(t, err)
-	address := fmt.Sprintf("127.0.0.1:%d", ports[0])
-	config := `global
-  maxconn 200
-listen web
-  mode http
-  bind ` + address + `
-  balance roundrobin
-  retries 5
-  option redispatch 1
-  timeout connect 10s
-  timeout client 6m
-  timeout server 6m
-`
-	for i, node := range nodes.Nodes {
-		config += fmt.Sprintf("  server n%d %s\n", i, node.HTTP)
-	}
-
-	file := filepath.Join(t.TempDir(), "haproxy.cfg")
-	must(t, os.WriteFile(file, []byte(config), 0o600))
-	balancer := site.NewProcess("haproxy", file+".log", program, "-db", "-f", file)
-	must(t, balancer.Start())
-	t.Cleanup(balancer.Kill)
-	waitForListener(t, address)
-	return "http://" + address
-}
-
 func TestRollingUpgradeKeepsPositionAndDraft(t *testing.T) {
 	t.Parallel()
 	old := filepath.Join(lab.Bin(t), "muster")
 	next := otherBuild(t, old)
 	installed := filepath.Join(t.TempDir(), "muster")
 	must(t, os.Symlink(old, installed))
-	s, nodes := lab.Site(t, site.Config{
-		Args:  []string{"--ui-dir="},
-		Place: func(int) site.Place { return site.Place{Bin: filepath.Dir(installed)} },
-	})
-
-	must(t, nodes.WaitVoters(t.Context(), 3))
-	s.URL = startBalancer(t, nodes)
+	balancer := production.StartBalancer(t, production.HAProxy)
+	balancer.ExposeOnLoopback(t)
+	cluster := production.Start(t, balancer, production.Config{Bin: filepath.Dir(installed), Args: []string{"--ui-dir="}})
+	nodes := cluster.Site
+	s := lab.Behind(t, cluster)
 	s.CreateOrganization("Upgraded")
 	s.Do("POST", "{O}/applications/", shopApplication)
 	must(t, os.Remove(installed))

@@ -1,7 +1,7 @@
 //go:build lab && linux
 
 // Command farmserver is "muster server" with a test's simulated machines as its only driver. It belongs to
-// test/comodit, which can't import package serve.
+// test/lab/farm, which can't import package serve.
 package main
 
 import (
@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/cmd/muster/internal/serve"
 	"github.com/muster-hq/muster/drivers"
-	"github.com/muster-hq/muster/test/comodit/farm"
+	"github.com/muster-hq/muster/test/lab/farm"
 )
 
 func main() {

@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"net"
 	"net/rpc"
+	"path/filepath"
 	"testing"
 
 	"github.com/muster-hq/muster/drivers"
@@ -105,8 +106,9 @@ func (f *farm) Ask(q Request, a *Response) error {
 	return nil
 }
 
-// Start starts a farm whose agents connect to the hubs at urls, and returns its address.
-func Start(t *testing.T, dir string, urls []string) string {
+// start starts a farm whose agents connect to the hubs at urls. It returns the path of its socket, which nodes in
+// other network namespaces can reach.
+func start(t testing.TB, dir string, urls []string) string {
 	t.Helper()
 	d, err := simulate.New(simulate.Options{Dir: dir, URLs: urls, Log: slog.New(slog.DiscardHandler), Version: "dev"})
 	if err != nil {
@@ -119,7 +121,7 @@ func Start(t *testing.T, dir string, urls []string) string {
 		t.Fatal(err)
 	}
 
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := net.Listen("unix", filepath.Join(t.TempDir(), "farm"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +149,7 @@ type farmhand struct{ at string }
 
 func (h farmhand) ask(ctx context.Context, q Request) (a Response, err error) {
 	q.Spec.Render = nil // the farm renders nothing
-	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", h.at)
+	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", h.at)
 	if err != nil {
 		return a, err
 	}
