@@ -209,12 +209,12 @@ func (r *siteReader) decryptVaults(vault *Vault) {
 }
 
 // VaultReaders returns a sentence for each setting with !vault that says which hosts can read which files.
-func (t *Tree) VaultReaders() (sentences []string) {
-	for _, setting := range t.all().vaults {
+func (s *Site) VaultReaders() (sentences []string) {
+	for _, setting := range s.vaults {
 		readers := "The hosts of " + setting.owner.Title()
-		if setting.owner.owner == nil {
+		if setting.owner.Owner == nil {
 			readers = "The hosts of all environments"
-		} else if setting.owner.Type.Name == "host" || setting.owner.owner.Type.Name == "host" {
+		} else if setting.owner.Type.Name == "host" || setting.owner.Owner.Type.Name == "host" {
 			readers = "The " + setting.owner.Title()
 		}
 

@@ -19,7 +19,7 @@ import (
 
 // siteKeys returns the keys that an application has only in a site. t is the type of applications.
 func siteKeys(t model.Type) []string {
-	keys := []string{keyRenamedFrom}
+	keys := []string{KeyRenamedFrom}
 	for _, child := range archive.NewSiteLayout().Children(t) {
 		keys = append(keys, child.Path)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-func readSiteFiles(t *testing.T, files map[string]string) (*Tree, error) {
+func readSiteFiles(t *testing.T, files map[string]string) (*Site, error) {
 	t.Helper()
 	all := fstest.MapFS{SiteFile: {Data: []byte("site: s\n")}}
 	for name, text := range files {
@@ -25,6 +25,10 @@ func readSiteFiles(t *testing.T, files map[string]string) (*Tree, error) {
 	}
 
 	return ReadSite(dir, SiteOptions{})
+}
+
+func objectAt(s *Site, path string) *Object {
+	return s.Objects[slices.IndexFunc(s.Objects, func(o *Object) bool { return o.Path() == path })]
 }
 
 func TestSourceIsReadFromTheApplicationsDirectory(t *testing.T) {
@@ -47,7 +51,7 @@ func TestSourceIsReadFromTheApplicationsDirectory(t *testing.T) {
 	}
 
 	for _, name := range []string{"inline", "flat", "shared", "own", "sub"} {
-		if got := string(tree.byPath()["applications/"+name].Contents["files/a"]); got != name {
+		if got := string(objectAt(tree, "applications/"+name).Contents["files/a"]); got != name {
 			t.Errorf("%s has the content %q", name, got)
 		}
 	}
@@ -93,7 +97,7 @@ hosts: {Prod/h: {applications: {docker: {}}}}`,
 	var copies []string
 	for _, o := range tree.Objects {
 		if o.Doc.Has("copyOf") {
-			copies = append(copies, o.name)
+			copies = append(copies, o.Name)
 		}
 	}
 
@@ -112,8 +116,8 @@ func TestComodITFormatNeedNotBeSpecifiedOnTheServer(t *testing.T) {
 		}
 
 		server, _ := readSiteFiles(t, files)
-		server.byPath()["applications/a"].Doc.RemoveValueForKey("format")
-		if got := Compare(local, server); len(got) != wantDifferences {
+		objectAt(server, "applications/a").Doc.RemoveValueForKey("format")
+		if got := Compare(local.Tree, server.Tree); len(got) != wantDifferences {
 			t.Errorf("with %q: %s", format, model.ToJSON(got))
 		}
 	}

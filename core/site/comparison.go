@@ -42,7 +42,7 @@ func (org Organization) Compare(req model.SiteRequest) (*Comparison, error) {
 	}
 
 	c := &Comparison{org: org, request: req, owners: readOwners(org.State, org.Row.ID, req)}
-	wanted := &interest{hosts: map[string][]string{}, contents: map[typedName]bool{}, owners: c.owners}
+	wanted := &interest{hosts: map[string][]string{}, contents: map[TypedName]bool{}, owners: c.owners}
 	wanted.add(local)
 	wanted.add(base)
 
@@ -168,7 +168,7 @@ func (c *Comparison) compare(local, server *Tree) {
 func (c *Comparison) refuseMissingSecrets(objects []*Object, onServer map[string]*Object) {
 	var missing []string
 	for _, o := range objects {
-		missing = append(missing, o.missingSecrets(onServer[o.home])...)
+		missing = append(missing, o.MissingSecrets(onServer[o.home])...)
 	}
 
 	if len(missing) > 0 && c.Refusal == nil {
@@ -186,9 +186,9 @@ func (c *Comparison) warn(format string, args ...any) {
 // generatedSettings returns the paths of the settings that a site declares with generate.
 func (t *Tree) generatedSettings() (paths []string) {
 	for _, o := range t.Objects {
-		settings := items(o.Doc, "settings")
-		for _, key := range itemNames(o.Doc, "settings") {
-			if !isEmpty(settings[key].Get("generate")) {
+		settings := Items(o.Doc, "settings")
+		for _, key := range ItemNames(o.Doc, "settings") {
+			if !IsEmpty(settings[key].Get("generate")) {
 				paths = append(paths, path.Join(o.home, "settings", key))
 			}
 		}
@@ -200,10 +200,10 @@ func (t *Tree) generatedSettings() (paths []string) {
 // refuseStaleName sets c.Refusal if the site seems to name an object that another site has renamed. The site would
 // create an empty object with the earlier name and use that instead, so hosts would lose applications or settings.
 func (c *Comparison) refuseStaleName(local, server *Tree, owned, foreign set) {
-	used := map[typedName]bool{}
+	used := map[TypedName]bool{}
 	for _, o := range server.Objects {
 		if owned.has(o) || owned.hasSettingOf(o) {
-			for _, name := range slices.Concat(o.usedNames(), o.applicationNames()) {
+			for _, name := range slices.Concat(o.UsedNames(), o.applicationNames()) {
 				used[name] = true
 			}
 		}
@@ -211,12 +211,12 @@ func (c *Comparison) refuseStaleName(local, server *Tree, owned, foreign set) {
 
 	inSite := local.byPath()
 	for _, o := range server.Objects {
-		if !isRenamable(o.Type) || inSite[o.home] != nil || !foreign.has(o) || !used[typedName{o.Type.Name, o.name}] {
+		if !IsRenamable(o.Type) || inSite[o.home] != nil || !foreign.has(o) || !used[TypedName{o.Type.Name, o.Name}] {
 			continue
 		}
 
 		for _, d := range c.differences {
-			if d.Action == Create && d.local.onlyNamed && d.local.Type.Name == o.Type.Name {
+			if d.Action == Create && d.local.OnlyNamed && d.local.Type.Name == o.Type.Name {
 				c.Refusal = model.Errorf(model.Conflict, "%s does not exist, and the site would use it instead of %s, "+
 					"which another site owns; nothing was done: if that site has renamed it, use the new name; "+
 					"to create a new %s, declare a field such as description", d.Title(), o.Title(), o.Type.Title)
@@ -226,13 +226,13 @@ func (c *Comparison) refuseStaleName(local, server *Tree, owned, foreign set) {
 }
 
 // applicationNames returns the applications that a role assigns, or the one that an installation is of.
-func (o *Object) applicationNames() (used []typedName) {
+func (o *Object) applicationNames() (used []TypedName) {
 	switch o.Type.Name {
 	case "context":
-		used = append(used, typedName{"application", o.name})
+		used = append(used, TypedName{"application", o.Name})
 	case "role":
-		for _, name := range names(o.Doc.Get("applications")) {
-			used = append(used, typedName{"application", name})
+		for _, name := range NamesIn(o.Doc.Get("applications")) {
+			used = append(used, TypedName{"application", name})
 		}
 	}
 
@@ -247,7 +247,7 @@ func (o *Object) desiredFor(server *Object, foreign set) *Object {
 	}
 
 	reference := o.withoutContent()
-	reference.source = o.source
+	reference.Source = o.Source
 	if o.Type.Settings {
 		reference.Doc.SetValueForKey("settings", o.Doc.Get("settings"))
 	}
@@ -258,7 +258,7 @@ func (o *Object) desiredFor(server *Object, foreign set) *Object {
 // refersTo reports whether the site's object o only names an object that another site owns. A site must name the
 // environments of its hosts and the applications of its roles, so two sites could not share any without this rule.
 func (o *Object) refersTo(server *Object, foreign set) bool {
-	return server != nil && o.onlyNamed && o.renamedFrom == "" && foreign.has(server)
+	return server != nil && o.OnlyNamed && o.RenamedFrom == "" && foreign.has(server)
 }
 
 // spare records why an object that the site owns and no longer declares is not deleted. protected is the result of
@@ -269,11 +269,11 @@ func (c *Comparison) spare(o *Object, protected map[*Object]*Object) {
 		// The hosts would lose the environment's settings, and the roles that select them by its name.
 		c.Refusal = model.Errorf(model.Conflict, "%s is no longer in the site, but %s; nothing was done: "+
 			"to rename the environment, add \"%s: %s\" to the new one; to remove it, move or delete its hosts first",
-			o.Title(), protectedReason(cause), keyRenamedFrom, o.name)
+			o.Title(), protectedReason(cause), KeyRenamedFrom, o.Name)
 		return
 	}
 
-	if o.Machine != nil || (o.Type.Single && cause == o.owner) {
+	if o.Machine != nil || (o.Type.Single && cause == o.Owner) {
 		c.next.Lost = append(c.next.Lost, idIn(o.Doc))
 	}
 
@@ -283,7 +283,7 @@ func (c *Comparison) spare(o *Object, protected map[*Object]*Object) {
 // spareForeignItems removes from d the deletions of settings, files and parameters that the site does not own. If
 // warn is set, it adds a warning for each, except for settings that the server generated or that another site owns.
 func (c *Comparison) spareForeignItems(d *Difference, warn bool) {
-	settings := items(d.server.Doc, "settings")
+	settings := Items(d.server.Doc, "settings")
 	d.Fields = slices.DeleteFunc(d.Fields, func(f Field) bool {
 		// Ownership is tracked for each setting. Files and parameters belong to the owner of their object.
 		isSetting := f.list == "settings"
@@ -295,7 +295,7 @@ func (c *Comparison) spareForeignItems(d *Difference, warn bool) {
 		switch {
 		case !f.extra:
 			return false
-		case !isSetting && d.local.usesDefaults: // the driver has added it
+		case !isSetting && d.local.UsesDefaults: // the driver has added it
 		case c.owned[idIn(owned)]:
 			return false
 		case warn && owned.Get("generated") != true && !c.foreign[idIn(owned)]:
@@ -324,7 +324,7 @@ func newSet(members []string) set {
 
 // hasSettingOf reports whether any setting of an object is owned.
 func (own set) hasSettingOf(o *Object) bool {
-	for _, setting := range items(o.Doc, "settings") {
+	for _, setting := range Items(o.Doc, "settings") {
 		if own[idIn(setting)] {
 			return true
 		}
@@ -349,8 +349,8 @@ func (own set) protectedObjects(objects, unwanted []*Object, foreign set) map[*O
 	kept := map[*Object]*Object{}
 	for _, o := range objects {
 		// A machine keeps its platform and distribution.
-		if o.Type.Single && o.owner.Machine != nil && !slices.Contains(unwanted, o.owner) {
-			kept[o] = o.owner
+		if o.Type.Single && o.Owner.Machine != nil && !slices.Contains(unwanted, o.Owner) {
+			kept[o] = o.Owner
 		}
 
 		isOwn := own.has(o) && !foreign.hasSettingOf(o)
@@ -360,10 +360,10 @@ func (own set) protectedObjects(objects, unwanted []*Object, foreign set) map[*O
 
 		first := o
 		if isOwn && slices.Contains(unwanted, o) {
-			first = o.owner
+			first = o.Owner
 		}
 
-		for at := first; at != nil; at = at.owner {
+		for at := first; at != nil; at = at.Owner {
 			if kept[at] == nil || (kept[at] == at && at.Type.Name == "environment") {
 				kept[at] = o
 			}
@@ -383,10 +383,10 @@ func protectedReason(cause *Object) string {
 
 // withoutContent returns a placeholder for o that has only its name and an empty list of settings.
 func (o *Object) withoutContent() *Object {
-	out := newObject(o.Type, o.owner, o.name)
-	out.onlyNamed = true
+	out := NewObject(o.Type, o.Owner, o.Name)
+	out.OnlyNamed = true
 	out.Doc = ordered.New()
-	out.Doc.SetValueForKey(o.Type.NameField, o.name)
+	out.Doc.SetValueForKey(o.Type.NameField, o.Name)
 	if o.Type.Settings {
 		out.Doc.SetValueForKey("settings", []any{})
 	}
@@ -399,12 +399,12 @@ func (o *Object) withoutContent() *Object {
 // fields that it has declared before. onServer has the server's objects by path.
 func (c *Comparison) withEmptyFields(o *Object, onServer map[string]*Object) *Object {
 	server := onServer[o.home]
-	if server == nil || (!o.whole && c.foreign.has(server)) {
+	if server == nil || (!o.Whole && c.foreign.has(server)) {
 		return o
 	}
 
 	owned := c.record.Fields[idIn(server.Doc)]
-	if o.whole {
+	if o.Whole {
 		owned = server.Doc.Keys()
 	}
 
@@ -417,7 +417,7 @@ func (c *Comparison) withEmptyFields(o *Object, onServer map[string]*Object) *Ob
 	}
 
 	for _, key := range owned {
-		if value, err := ordered.Decode(empty[key]); err == nil && !o.Doc.Has(key) && !isEmpty(server.Doc.Get(key)) {
+		if value, err := ordered.Decode(empty[key]); err == nil && !o.Doc.Has(key) && !IsEmpty(server.Doc.Get(key)) {
 			out.Doc.SetValueForKey(key, value)
 		}
 	}

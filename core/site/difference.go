@@ -85,12 +85,12 @@ func Compare(local, server *Tree) []Difference {
 	var deletions []Difference
 	for _, o := range usedFirst(server.Objects) {
 		// The organization itself, which has no owner, is never deleted.
-		if o.owner == nil || inLocal[o.home] != nil {
+		if o.Owner == nil || inLocal[o.home] != nil {
 			continue
 		}
 
-		deleted[o] = deleted[o.owner] || local.complete[collection(o.owner, o.Type)]
-		if deleted[o] && !deleted[o.owner] { // otherwise it is deleted with its owner
+		deleted[o] = deleted[o.Owner] || local.complete[collection(o.Owner, o.Type)]
+		if deleted[o] && !deleted[o.Owner] { // otherwise it is deleted with its owner
 			deletions = append(deletions, Difference{Action: Delete, Path: o.home, server: o})
 		}
 	}
@@ -115,12 +115,12 @@ func isServerField(key string, value any) bool {
 	return slices.Contains(serverFields(), key) && !(key == "version" && text)
 }
 
-// optionalFields are those for which false or 0 differs from no value.
-var optionalFields = sync.OnceValue(spec.OptionalFields)
+// OptionalFields are those for which false or 0 differs from no value.
+var OptionalFields = sync.OnceValue(spec.OptionalFields)
 
 // isSetOnOneSide reports whether only one of two values of an optional field is set.
 func isSetOnOneSide(key string, a, b any) bool {
-	return (a == nil) != (b == nil) && optionalFields()[key]
+	return (a == nil) != (b == nil) && OptionalFields()[key]
 }
 
 // isOwnField reports whether a field is compared and sent as part of the object's own document.
@@ -143,7 +143,7 @@ func diffObject(local, server *Object) []Field {
 
 	// Saving an object that has lost its owner, such as a deleted CI key, takes it over and starts it again. That is only
 	// safe if a site declares it, because the server then replaces everything that the old owner has written.
-	if server.ownerProblem != "" && !local.onlyNamed {
+	if server.ownerProblem != "" && !local.OnlyNamed {
 		const takeover = "whoever applies this; fields that the site omits are reset"
 		out = append(out, Field{Name: "owner", Server: server.ownerProblem, Folder: takeover})
 	}
@@ -158,8 +158,8 @@ func diffObject(local, server *Object) []Field {
 		out = append(out, contentField(Field{Name: name, list: contentPart, item: name}, current, desired))
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(local.trees)) {
-		out = append(out, diffTree(name, server.trees[name], local.trees[name])...)
+	for _, name := range slices.Sorted(maps.Keys(local.Trees)) {
+		out = append(out, diffTree(name, server.Trees[name], local.Trees[name])...)
 	}
 
 	return out
@@ -184,7 +184,7 @@ func diffKey(local, server *Object, key string) []Field {
 
 	// Labels are compared exactly. They are replaced as a whole, and a label named "version" is just a label.
 	if key == "labels" && local.Type.Name == "host" {
-		if equal(current, desired) || (current == nil && isEmpty(desired)) {
+		if equal(current, desired) || (current == nil && IsEmpty(desired)) {
 			return nil
 		}
 
@@ -205,12 +205,12 @@ func diffKey(local, server *Object, key string) []Field {
 	// matches ignores the keys that its second argument lacks. Where the local value is complete, keys that only the
 	// server has are differences too, so it is also called in reverse. For some optional fields, an empty value differs
 	// from none, which isSetOnOneSide detects.
-	isComplete := local.whole || key == "waves"
+	isComplete := local.Whole || key == "waves"
 	differs := !matches(current, desired) || isSetOnOneSide(key, current, desired) ||
 		(isComplete && !declaresAll(desired, current, displayed)) || local.membershipsDiffer(key, current, desired)
 
 	// A step without options is an empty object, and matches can't tell one of those from another.
-	if isWorkflow(local.Type) && key == "steps" && !isEmpty(desired) {
+	if IsWorkflow(local.Type) && key == "steps" && !IsEmpty(desired) {
 		differs = !equal(current, desired)
 	}
 
@@ -241,7 +241,7 @@ func (o *Object) membershipsDiffer(key string, current, desired any) bool {
 func declaredMemberships(accounts any) (declared []bool) {
 	list, _ := accounts.([]any)
 	for _, account := range list {
-		declared = append(declared, field(account, "groups") != nil || field(account, "members") != nil)
+		declared = append(declared, FieldOf(account, "groups") != nil || FieldOf(account, "members") != nil)
 	}
 
 	return declared
@@ -275,7 +275,7 @@ func newField(f Field, server, local any) Field {
 func (o *Object) plain(key string) any {
 	v := o.Doc.Get(key)
 	if o.Type.Name == "platform" && key == "driver" {
-		return field(v, "className")
+		return FieldOf(v, "className")
 	}
 
 	if trees, ok := v.([]any); ok && o.Type.Name == "application" && key == "trees" {
@@ -294,16 +294,16 @@ func diffList(list string, current, o *Object) []Field {
 	var out []Field
 	server := current.Doc
 	local := o.Doc
-	isComplete := o.whole && list != "settings"
-	serverItems := items(server, list)
-	unmaskedItems := items(cmp.Or(current.unmasked, server), list)
-	localItems := items(local, list)
-	for _, name := range itemNames(local, list) {
+	isComplete := o.Whole && list != "settings"
+	serverItems := Items(server, list)
+	unmaskedItems := Items(cmp.Or(current.unmasked, server), list)
+	localItems := Items(local, list)
+	for _, name := range ItemNames(local, list) {
 		serverItem := unmaskedItems[name]
 		localItem := localItems[name]
 		f := Field{Name: list + "/" + name, list: list, item: name}
 		if list == "settings" {
-			localItem = withoutServerValues(localItem)
+			localItem = WithoutServerValues(localItem)
 		} else if localItem.Get("value") == archive.Mask { // the site keeps the stored default
 			serverItem = serverItems[name]
 		}
@@ -322,7 +322,7 @@ func diffList(list string, current, o *Object) []Field {
 		}
 	}
 
-	for _, name := range itemNames(server, list) {
+	for _, name := range ItemNames(server, list) {
 		if localItems[name] == nil {
 			out = append(out, Field{
 				Name:   list + "/" + name,
@@ -334,8 +334,8 @@ func diffList(list string, current, o *Object) []Field {
 		}
 	}
 
-	if isComplete && out == nil && !slices.Equal(itemNames(server, list), itemNames(local, list)) {
-		out = append(out, Field{Name: "order of " + list, Server: itemNames(server, list), Folder: itemNames(local, list)})
+	if isComplete && out == nil && !slices.Equal(ItemNames(server, list), ItemNames(local, list)) {
+		out = append(out, Field{Name: "order of " + list, Server: ItemNames(server, list), Folder: ItemNames(local, list)})
 	}
 
 	return out
@@ -344,8 +344,8 @@ func diffList(list string, current, o *Object) []Field {
 // displayedBeside is withoutSecrets for one of two versions of a setting or parameter. It also masks the value if only
 // the other version is secret, because both may have the same value.
 func displayedBeside(item, other *ordered.Object) any {
-	isOtherSecret := isSecret(other) || holdsSecret(other) || !isEmpty(other.Get("sealed"))
-	_, isReference := referencedKey(item.Get("value"))
+	isOtherSecret := isSecret(other) || holdsSecret(other) || !IsEmpty(other.Get("sealed"))
+	_, isReference := ReferencedKey(item.Get("value"))
 	if isOtherSecret && item.Get("value") != nil && !isReference {
 		item = item.Clone()
 		item.SetValueForKey("value", archive.Mask)
@@ -358,17 +358,17 @@ func displayedBeside(item, other *ordered.Object) any {
 // host selector or a sealed secret.
 func sameSource(a, b *ordered.Object) bool {
 	return !slices.ContainsFunc([]string{"link", "property", "hosts", "sealed"}, func(key string) bool {
-		return isEmpty(a.Get(key)) != isEmpty(b.Get(key))
+		return IsEmpty(a.Get(key)) != IsEmpty(b.Get(key))
 	})
 }
 
-// withoutServerValues returns a copy of a setting without the fields that the server fills in, which an export also
+// WithoutServerValues returns a copy of a setting without the fields that the server fills in, which an export also
 // contains.
-func withoutServerValues(s *ordered.Object) *ordered.Object {
+func WithoutServerValues(s *ordered.Object) *ordered.Object {
 	s = s.Clone()
 	s.RemoveValueForKey("generated")
 	s.RemoveValueForKey("problem")
-	if !isEmpty(s.Get("hosts")) {
+	if !IsEmpty(s.Get("hosts")) {
 		s.RemoveValueForKey("value")
 	}
 
@@ -377,14 +377,14 @@ func withoutServerValues(s *ordered.Object) *ordered.Object {
 
 // isSecret reports whether a setting or parameter is secret.
 func isSecret(item *ordered.Object) bool {
-	return field(item.Get("schema"), "secret") == true || field(item.Get("schema"), "password") == true
+	return FieldOf(item.Get("schema"), "secret") == true || FieldOf(item.Get("schema"), "password") == true
 }
 
 // isUnknownSecret reports whether a setting is a secret without its value.
 func isUnknownSecret(setting *ordered.Object) bool {
 	v, ok := setting.ValueForKey("value")
 	return v == archive.Mask ||
-		(isSecret(setting) && !ok && isEmpty(setting.Get("generate")) && sameSource(setting, ordered.New()))
+		(isSecret(setting) && !ok && IsEmpty(setting.Get("generate")) && sameSource(setting, ordered.New()))
 }
 
 // withoutSecrets returns a copy of v that is safe to display: secrets are masked, and fields that the server sets are
@@ -417,37 +417,37 @@ func shortSetting(v *ordered.Object) (any, bool) {
 	}
 
 	if hosts, ok := v.Get("hosts").(string); ok {
-		return tagHosts + " " + hosts, true
+		return TagHosts + " " + hosts, true
 	}
 
 	if sealed, ok := v.Get("sealed").(string); ok {
 		// The last characters are enough to tell two sealed values apart.
-		return tagSealed + " ..." + sealed[max(len(sealed)-8, 0):], true
+		return TagSealed + " ..." + sealed[max(len(sealed)-8, 0):], true
 	}
 
 	value, ok := v.ValueForKey("value")
 	isParameter := v.Has("name")
 	if length := v.Get("generate"); length != nil && len(v.Keys()) == 2 {
-		return fmt.Sprint(tagGenerate, " ", length), true
+		return fmt.Sprint(TagGenerate, " ", length), true
 	}
 
 	if !ok || isParameter || v.Get("link") != nil || v.Get("property") != nil {
 		return nil, false
 	}
 
-	if key, isReference := referencedKey(value); isReference {
-		return tagRef + " " + key, true
+	if key, isReference := ReferencedKey(value); isReference {
+		return TagRef + " " + key, true
 	}
 
-	if (isSecret(v) || holdsSecret(v)) && !hasOnlyReferences(v) {
+	if (isSecret(v) || holdsSecret(v)) && !HasOnlyReferences(v) {
 		return archive.Mask, true
 	}
 
 	return value, true
 }
 
-// hasOnlyReferences reports whether a setting has references, and nothing else that its schema marks as secret.
-func hasOnlyReferences(setting *ordered.Object) bool {
+// HasOnlyReferences reports whether a setting has references, and nothing else that its schema marks as secret.
+func HasOnlyReferences(setting *ordered.Object) bool {
 	value := model.ToJSON(setting.Get("value"))
 	keys, _ := model.ReferencedKeys(value)
 	return len(keys) > 0 && !model.ParseSecrecy(model.ToJSON(setting.Get("schema"))).HasLiteralSecret(value)
@@ -461,7 +461,7 @@ func maskFields(v *ordered.Object) *ordered.Object {
 		switch {
 		case isServerField(key, item):
 			continue
-		case !isEmpty(item) && isSecretField(v, key):
+		case !IsEmpty(item) && isSecretField(v, key):
 			out.SetValueForKey(key, archive.Mask)
 		default:
 			out.SetValueForKey(key, withoutSecrets(item))
@@ -490,7 +490,7 @@ func (o *Object) withoutSecrets(key string, v any) any {
 		return withoutSecrets(v)
 	}
 
-	if isEmpty(v) {
+	if IsEmpty(v) {
 		return nil
 	}
 
@@ -525,7 +525,7 @@ func matches(server, local any) bool {
 		}
 	}
 
-	return local == archive.Mask || (isEmpty(local) && isEmpty(server)) || equal(server, local)
+	return local == archive.Mask || (IsEmpty(local) && IsEmpty(server)) || equal(server, local)
 }
 
 // objectMatches is matches for two objects.
@@ -567,19 +567,6 @@ func fieldMatches(key string, server, local any, exact bool) bool {
 	return matches(server, local)
 }
 
-func isEmpty(v any) bool {
-	switch v := v.(type) {
-	case json.Number:
-		return equal(v, json.Number("0"))
-	case []any:
-		return len(v) == 0
-	case *ordered.Object:
-		return len(v.Keys()) == 0
-	}
-
-	return v == nil || v == "" || v == false
-}
-
 // equal reports whether two decoded JSON values are the same. Numbers are compared by value, so 1 equals 1.0, and the
 // order of an object's keys does not matter.
 func equal(a, b any) bool {
@@ -614,56 +601,12 @@ func equal(a, b any) bool {
 	return a == b
 }
 
-// field returns a field of v; nil if v is not an object.
-func field(v any, key string) any {
-	if o, ok := v.(*ordered.Object); ok {
-		return o.Get(key)
-	}
-
-	return nil
-}
-
-// idOf returns the field that identifies the items of a list.
-func idOf(list string) string {
-	if list == "settings" {
-		return "key"
-	}
-
-	return "name"
-}
-
-// items returns the items of a list by name.
-func items(doc *ordered.Object, list string) map[string]*ordered.Object {
-	out := map[string]*ordered.Object{}
-	all, _ := doc.Get(list).([]any)
-	for _, item := range all {
-		if name, ok := field(item, idOf(list)).(string); ok {
-			out[name] = item.(*ordered.Object)
-		}
-	}
-
-	return out
-}
-
-// itemNames returns the names of the items of a list in order.
-func itemNames(doc *ordered.Object, list string) []string {
-	var out []string
-	all, _ := doc.Get(list).([]any)
-	for _, item := range all {
-		if name, ok := field(item, idOf(list)).(string); ok {
-			out = append(out, name)
-		}
-	}
-
-	return out
-}
-
 // isAlreadyGenerated reports whether the local setting asks for a generated secret that the server already has. server
 // may be nil.
 func isAlreadyGenerated(server, local *ordered.Object) bool {
-	if server == nil || isEmpty(local.Get("generate")) || local.Has("value") {
+	if server == nil || IsEmpty(local.Get("generate")) || local.Has("value") {
 		return false
 	}
 
-	return isSecret(server) && sameSource(server, local) && !hasOnlyReferences(server)
+	return isSecret(server) && sameSource(server, local) && !HasOnlyReferences(server)
 }

@@ -23,7 +23,7 @@ func as(t testing.TB, word, doc string) *Object {
 		t.Fatalf("there is no type %s", word)
 	}
 
-	made := newObject(typ, newObject(org, nil, "acme"), "x")
+	made := NewObject(typ, NewObject(org, nil, "acme"), "x")
 	made.Doc = o
 	return made
 }

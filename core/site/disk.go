@@ -21,12 +21,12 @@ const (
 	maxEntries  = 200_000   // files and directories
 )
 
-// reader builds a Tree from a directory, and enforces the limits on its size.
+// reader builds a Site from a directory, and enforces the limits on its size.
 type reader struct {
 	root    *os.Root
 	dir     string
 	layout  archive.Layout
-	tree    *Tree
+	tree    *Site
 	bytes   int64
 	entries int
 
@@ -71,7 +71,7 @@ func (r *reader) readFileContents(o *Object, dir string) error {
 
 	// Names may be escaped or shortened on disk, so map them back.
 	declared := map[string]string{}
-	for _, name := range itemNames(o.Doc, "files") {
+	for _, name := range ItemNames(o.Doc, "files") {
 		declared[archive.FileName(name, "")] = name
 	}
 

@@ -46,12 +46,12 @@ func (t *Tree) Encode(contents Contents) (objects []model.SiteObject) {
 			Document:    model.ToJSON(o.Doc),
 			Files:       map[string]string{},
 			Trees:       map[string][]model.TreeEntry{},
-			Machine:     o.wantsMachine || o.Machine != nil,
-			Defaults:    o.usesDefaults,
-			OnlyNamed:   o.onlyNamed,
-			RenamedFrom: o.renamedFrom,
-			Source:      o.source,
-			Lock:        o.lock,
+			Machine:     o.WantsMachine || o.Machine != nil,
+			Defaults:    o.UsesDefaults,
+			OnlyNamed:   o.OnlyNamed,
+			RenamedFrom: o.RenamedFrom,
+			Source:      o.Source,
+			Lock:        o.Lock,
 		}
 
 		if o.unmasked != nil {
@@ -62,7 +62,7 @@ func (t *Tree) Encode(contents Contents) (objects []model.SiteObject) {
 			encoded.Files[name] = contents.add(content)
 		}
 
-		for name, tree := range o.trees {
+		for name, tree := range o.Trees {
 			encoded.Trees[name] = append([]model.TreeEntry{}, tree.Entries...)
 			maps.Copy(contents, tree.Contents)
 		}
@@ -103,7 +103,7 @@ func decode(org string, objects []model.SiteObject) (*Tree, error) {
 
 	tree := &Tree{Organization: org}
 	types := model.Types()
-	byName := map[typedName]*Object{}
+	byName := map[TypedName]*Object{}
 	paths := set{}
 	for _, encoded := range objects {
 		title := fmt.Sprintf("%.40s %.200q", encoded.Type, encoded.Name)
@@ -113,14 +113,14 @@ func decode(org string, objects []model.SiteObject) (*Tree, error) {
 		}
 
 		ownerName, name := path.Split(encoded.Name)
-		owner := byName[typedName{types[i].Owner, strings.TrimSuffix(ownerName, "/")}]
+		owner := byName[TypedName{types[i].Owner, strings.TrimSuffix(ownerName, "/")}]
 		if types[i].Owner == "" && encoded.Name == "" {
 			name = org
 		} else if owner == nil {
 			return nil, model.Errorf(model.Invalid, "%s: list its owner first, and omit the organization's name", title)
 		}
 
-		o := newObject(types[i], owner, name)
+		o := NewObject(types[i], owner, name)
 		if err := o.decode(encoded); err != nil {
 			return nil, model.Errorf(model.Invalid, "%s: %v", title, err)
 		}
@@ -130,7 +130,7 @@ func decode(org string, objects []model.SiteObject) (*Tree, error) {
 		}
 
 		paths[o.home] = true
-		byName[typedName{encoded.Type, encoded.Name}] = o
+		byName[TypedName{encoded.Type, encoded.Name}] = o
 		tree.Objects = append(tree.Objects, o)
 	}
 
@@ -138,16 +138,16 @@ func decode(org string, objects []model.SiteObject) (*Tree, error) {
 }
 
 func (o *Object) decode(encoded model.SiteObject) (err error) {
-	o.whole = isWhole(o.Type)
+	o.Whole = IsWhole(o.Type)
 	o.digests = encoded.Files
-	o.wantsMachine = encoded.Machine
-	o.usesDefaults = encoded.Defaults
-	o.onlyNamed = encoded.OnlyNamed
-	o.renamedFrom = encoded.RenamedFrom
-	o.source = encoded.Source
-	o.lock = encoded.Lock
+	o.WantsMachine = encoded.Machine
+	o.UsesDefaults = encoded.Defaults
+	o.OnlyNamed = encoded.OnlyNamed
+	o.RenamedFrom = encoded.RenamedFrom
+	o.Source = encoded.Source
+	o.Lock = encoded.Lock
 	for name, entries := range encoded.Trees {
-		o.trees[name] = &filetree.Tree{Entries: entries}
+		o.Trees[name] = &filetree.Tree{Entries: entries}
 	}
 
 	if len(encoded.Document) > maxObjectBytes {
@@ -164,7 +164,7 @@ func (o *Object) decode(encoded model.SiteObject) (err error) {
 		}
 	}
 
-	o.Doc.SetValueForKey(o.Type.NameField, o.name)
+	o.Doc.SetValueForKey(o.Type.NameField, o.Name)
 	if o.Type.Settings && o.Doc.Get("settings") == nil {
 		o.Doc.SetValueForKey("settings", []any{})
 	}
@@ -176,7 +176,7 @@ func (o *Object) decode(encoded model.SiteObject) (err error) {
 		}
 	}
 
-	return model.CheckName(o.Type.Title, o.name)
+	return model.CheckName(o.Type.Title, o.Name)
 }
 
 // decodeDeclared is like decode for the objects of a request. It also refuses what the comparison would ignore.
@@ -201,21 +201,21 @@ func (o *Object) checkDeclared() error {
 	}
 
 	for _, key := range o.Type.Computed {
-		if key != o.Type.NameField && !isEmpty(o.Doc.Get(key)) {
+		if key != o.Type.NameField && !IsEmpty(o.Doc.Get(key)) {
 			return fmt.Errorf("the document cannot set %q: omit it", key)
 		}
 	}
 
 	settings, _ := o.Doc.Get("settings").([]any)
-	switch unused := o.unusedParts(); {
+	switch unused := o.UnusedParts(); {
 	case len(unused) > 0:
 		return errors.New(unused[0])
-	case len(items(o.Doc, "settings")) < len(settings):
+	case len(Items(o.Doc, "settings")) < len(settings):
 		return errors.New("each setting needs a key of its own")
-	case o.lock.Digest != "" && !o.isFromLibrary():
+	case o.Lock.Digest != "" && !o.IsFromLibrary():
 		return errors.New("only a library application with onlyNamed and copyOf can have a lock: omit it")
-	case o.wantsMachine && o.Type.Name != "host", o.usesDefaults && o.Type.Name != "platform",
-		o.renamedFrom != "" && !isRenamable(o.Type), len(o.trees) > 0 && o.Type.Name != "application", o.unmasked != nil:
+	case o.WantsMachine && o.Type.Name != "host", o.UsesDefaults && o.Type.Name != "platform",
+		o.RenamedFrom != "" && !IsRenamable(o.Type), len(o.Trees) > 0 && o.Type.Name != "application", o.unmasked != nil:
 		return errors.New("one of machine, defaults, renamedFrom, trees and unmasked does not apply to it: omit that")
 	}
 
@@ -254,8 +254,8 @@ func fillContents(objects []*Object, known Contents, sent [][]byte) (missing []s
 			o.Contents[name] = known[digest]
 		}
 
-		for name, tree := range o.trees {
-			if o.trees[name], err = filetree.FromEntries(tree.Entries, known); err != nil {
+		for name, tree := range o.Trees {
+			if o.Trees[name], err = filetree.FromEntries(tree.Entries, known); err != nil {
 				return nil, err
 			}
 		}
@@ -267,7 +267,7 @@ func fillContents(objects []*Object, known Contents, sent [][]byte) (missing []s
 // contentDigests returns the digests of the files of a decoded object, including the files in its trees.
 func (o *Object) contentDigests() []string {
 	digests := slices.Collect(maps.Values(o.digests))
-	for _, tree := range o.trees {
+	for _, tree := range o.Trees {
 		for _, entry := range tree.Entries {
 			if entry.IsFile() {
 				digests = append(digests, entry.Digest)

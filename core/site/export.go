@@ -14,13 +14,19 @@ import (
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 )
 
-// WriteSite writes the tree to dir as a site with the given name. The tree must come from DecodeExport. Unless
-// ExtractSecrets was called, it omits the secrets that are not sealed, and the hosts with a machine that have
-// nothing but labels. If dir is not empty, the error has the code Conflict.
+// Export is an organization that is to be written as a site. Its tree must come from site.DecodeExport.
+type Export struct {
+	*Tree
+	secrets secretFiles // nil unless ExtractSecrets was called
+}
+
+// WriteSite writes the export to dir as a site with the given name. Unless ExtractSecrets was called, it omits the
+// secrets that are not sealed, and the hosts with a machine that have nothing but labels. If dir is not empty, the
+// error has the code Conflict.
 //
 // A site is a directory of YAML files with muster.yaml at the top. A sealed secret is encrypted for the server, so it
 // is safe to write.
-func (t *Tree) WriteSite(dir, site string) error {
+func (e *Export) WriteSite(dir, name string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("create the directory: %w", err)
 	}
@@ -37,21 +43,21 @@ func (t *Tree) WriteSite(dir, site string) error {
 		return err
 	}
 
-	if err := t.secrets.write(w); err != nil {
+	if err := e.secrets.write(w); err != nil {
 		return err
 	}
 
-	return t.writeDocuments(w, site)
+	return e.writeDocuments(w, name)
 }
 
 // writeDocuments writes muster.yaml, and the objects that have files of their own.
-func (t *Tree) writeDocuments(w siteWriter, site string) error {
+func (e *Export) writeDocuments(w siteWriter, name string) error {
 	top := ordered.New()
-	top.SetValueForKey("site", site)
-	top.SetValueForKey("organization", t.Organization)
+	top.SetValueForKey("site", name)
+	top.SetValueForKey("organization", e.Organization)
 
 	hosts := ordered.New()
-	docs, separate := t.nestDocuments(top, hosts)
+	docs, separate := e.nestDocuments(top, hosts)
 
 	// Unmodified copies of built-in applications are only listed by name.
 	separate = nameInLibrary(top, separate, docs)
@@ -59,9 +65,9 @@ func (t *Tree) writeDocuments(w siteWriter, site string) error {
 	// A host's document is only complete now that its applications have been nested in it. An export with secrets
 	// is for another cluster, which needs every host, because labels select roles.
 	isNotLabels := func(key string) bool { return key != "labels" }
-	for _, o := range t.Objects {
-		if t.secrets == nil && o.wantsMachine && !slices.ContainsFunc(docs[o].Keys(), isNotLabels) {
-			hosts.RemoveValueForKey(o.owner.name + "/" + o.name)
+	for _, o := range e.Objects {
+		if e.secrets == nil && o.WantsMachine && !slices.ContainsFunc(docs[o].Keys(), isNotLabels) {
+			hosts.RemoveValueForKey(o.Owner.Name + "/" + o.Name)
 		}
 	}
 
@@ -70,7 +76,7 @@ func (t *Tree) writeDocuments(w siteWriter, site string) error {
 	}
 
 	for _, o := range separate {
-		if err := o.writeSeparately(docs[o], w); err != nil {
+		if err := writeSeparately(o, docs[o], w); err != nil {
 			return err
 		}
 	}
@@ -78,55 +84,17 @@ func (t *Tree) writeDocuments(w siteWriter, site string) error {
 	return writeYAML(SiteFile, top, w.file)
 }
 
-// ExportWarnings names what a site can't express about an export: an application that a host has only through a
-// role, but with settings or services of its own.
-func (t *Tree) ExportWarnings() (warnings []string) {
-	for _, o := range t.Objects {
-		if isByRole(o) {
-			warnings = append(warnings, o.Title()+" has its own settings or services, so the site installs it directly: "+
-				"once you apply the site, the host keeps the application even if it leaves the role")
-		}
-	}
-
-	return warnings
-}
-
-// DeclaredIDs returns the IDs of the objects and settings in the server's tree t that a site declares.
-func (t *Tree) DeclaredIDs(site *Tree) (ids []string) {
-	onServer := t.byPath()
-	for _, o := range site.Objects {
-		server := onServer[o.home]
-		if server == nil {
-			continue
-		}
-
-		if o.owner != nil {
-			ids = append(ids, idIn(server.Doc))
-		}
-
-		declared := items(o.Doc, "settings")
-		for key, setting := range items(server.Doc, "settings") {
-			if declared[key] != nil {
-				ids = append(ids, idIn(setting))
-			}
-		}
-	}
-
-	slices.Sort(ids)
-	return ids
-}
-
 // nestDocuments converts each object to its site form and nests it in its owner's document. The organization's fields
 // go into top, and hosts go into hosts. It returns all documents, and the objects that have files, which are not nested
 // because they are written separately.
-func (t *Tree) nestDocuments(top, hosts *ordered.Object) (docs map[*Object]*ordered.Object, separate []*Object) {
+func (e *Export) nestDocuments(top, hosts *ordered.Object) (docs map[*Object]*ordered.Object, separate []*Object) {
 	docs = map[*Object]*ordered.Object{}
-	declared := t.parameterSchemas()
-	for _, o := range t.Objects {
-		doc := o.siteDocument(declared)
+	declared := e.parameterSchemas()
+	for _, o := range e.Objects {
+		doc := siteDocument(o, declared)
 		docs[o] = doc
 		switch {
-		case o.owner == nil:
+		case o.Owner == nil:
 			for _, key := range doc.Keys() {
 				top.SetValueForKey(key, doc.Get(key))
 			}
@@ -135,17 +103,17 @@ func (t *Tree) nestDocuments(top, hosts *ordered.Object) (docs map[*Object]*orde
 		case o.Type.Files:
 			separate = append(separate, o)
 		case o.Type.Name == "host":
-			hosts.SetValueForKey(o.owner.name+"/"+o.name, doc)
+			hosts.SetValueForKey(o.Owner.Name+"/"+o.Name, doc)
 		// A host's platform or distribution is nested directly, with its name as a field.
 		case o.Type.Single:
-			doc.SetValueForKey("name", o.name)
-			docs[o.owner].SetValueForKey(o.Type.Path, doc)
+			doc.SetValueForKey("name", o.Name)
+			docs[o.Owner].SetValueForKey(o.Type.Path, doc)
 		default:
-			if !docs[o.owner].Has(o.Type.Path) {
-				docs[o.owner].SetValueForKey(o.Type.Path, ordered.New())
+			if !docs[o.Owner].Has(o.Type.Path) {
+				docs[o.Owner].SetValueForKey(o.Type.Path, ordered.New())
 			}
 
-			docs[o.owner].Get(o.Type.Path).(*ordered.Object).SetValueForKey(o.name, doc)
+			docs[o.Owner].Get(o.Type.Path).(*ordered.Object).SetValueForKey(o.Name, doc)
 		}
 	}
 
@@ -153,13 +121,13 @@ func (t *Tree) nestDocuments(top, hosts *ordered.Object) (docs map[*Object]*orde
 }
 
 // parameterSchemas returns the schemas of all parameters as JSON, by key.
-func (t *Tree) parameterSchemas() map[string][]string {
+func (e *Export) parameterSchemas() map[string][]string {
 	schemas := map[string][]string{}
-	for _, o := range t.Objects {
+	for _, o := range e.Objects {
 		parameters, _ := o.Doc.Get("parameters").([]any)
 		for _, parameter := range parameters {
-			key, _ := field(parameter, "key").(string)
-			schemas[key] = append(schemas[key], string(model.ToJSON(field(parameter, "schema"))))
+			key, _ := FieldOf(parameter, "key").(string)
+			schemas[key] = append(schemas[key], string(model.ToJSON(FieldOf(parameter, "schema"))))
 		}
 	}
 
@@ -169,7 +137,7 @@ func (t *Tree) parameterSchemas() map[string][]string {
 // siteDocument converts the object's API document to the form used in a site. It omits the name, computed and empty
 // fields, and the values of secrets. Settings become a map, in which each setting has its shortest form: a plain value,
 // !hosts, !sealed, or else !setting. declared is the result of parameterSchemas.
-func (o *Object) siteDocument(declared map[string][]string) *ordered.Object {
+func siteDocument(o *Object, declared map[string][]string) *ordered.Object {
 	source := o.Doc.Clone()
 	for _, key := range slices.Concat(o.Type.Computed, []string{o.Type.NameField, "settings"}) {
 		source.RemoveValueForKey(key)
@@ -193,8 +161,8 @@ func (o *Object) siteDocument(declared map[string][]string) *ordered.Object {
 		}
 	}
 
-	byKey := items(o.Doc, "settings")
-	for _, key := range itemNames(o.Doc, "settings") {
+	byKey := Items(o.Doc, "settings")
+	for _, key := range ItemNames(o.Doc, "settings") {
 		_, base := model.SplitKey(key)
 		if value, ok := siteSetting(byKey[key], declared[base]); ok {
 			settings.SetValueForKey(key, value)
@@ -215,12 +183,12 @@ func (o *Object) siteDocument(declared map[string][]string) *ordered.Object {
 // siteSetting returns the shortest form of a setting in a site, or false if its value is unknown and no site owns it.
 // declared has the schemas of the parameters with its key.
 func siteSetting(doc *ordered.Object, declared []string) (any, bool) {
-	setting := trimToShape(withoutServerValues(doc), settingShape()).(*ordered.Object)
+	setting := trimToShape(WithoutServerValues(doc), settingShape()).(*ordered.Object)
 
 	// The API adds a parameter's schema to the settings with its key, and a site need not repeat that. The schema may
 	// also be the setting's own, so keep it if it is all that would make the setting secret without the parameter.
 	schema := model.ToJSON(setting.Get("schema"))
-	keepsSecret := model.ParseSecrecy(schema) != nil && !setting.Has("sealed") && !hasOnlyReferences(setting)
+	keepsSecret := model.ParseSecrecy(schema) != nil && !setting.Has("sealed") && !HasOnlyReferences(setting)
 	if slices.Contains(declared, string(schema)) && !keepsSecret {
 		setting.RemoveValueForKey("schema")
 	}
@@ -241,7 +209,7 @@ func siteSetting(doc *ordered.Object, declared []string) (any, bool) {
 
 	// A site deletes the settings that it owns and no longer declares. A mask keeps the stored value.
 	if archive.MaskedFields("", setting) != nil {
-		return yamldoc.Tagged{Tag: tagSetting, Value: setting}, doc.Has("site")
+		return yamldoc.Tagged{Tag: TagSetting, Value: setting}, doc.Has("site")
 	}
 
 	if setting.Has("value") {
@@ -255,13 +223,13 @@ func siteSetting(doc *ordered.Object, declared []string) (any, bool) {
 		return setting.Get("value"), true
 	}
 
-	return yamldoc.Tagged{Tag: tagSetting, Value: setting}, true
+	return yamldoc.Tagged{Tag: TagSetting, Value: setting}, true
 }
 
 // withReferenceTags returns a copy of a setting's value with !ref in place of each reference.
 func withReferenceTags(v any) any {
-	if key, ok := referencedKey(v); ok {
-		return yamldoc.Tagged{Tag: tagRef, Value: key}
+	if key, ok := ReferencedKey(v); ok {
+		return yamldoc.Tagged{Tag: TagRef, Value: key}
 	}
 
 	switch v := v.(type) {
@@ -282,12 +250,6 @@ func withReferenceTags(v any) any {
 	}
 
 	return v
-}
-
-// referencedKey returns the key that v refers to, and whether v is a reference.
-func referencedKey(v any) (string, bool) {
-	key, ok := field(v, model.ReferenceField).(string)
-	return key, ok && len(v.(*ordered.Object).Keys()) == 1
 }
 
 // trimToShape returns v with only the fields that s allows, in the order of s. It also drops empty fields, except where
@@ -314,11 +276,11 @@ func trimToShape(v any, s *yamldoc.Shape) any {
 
 		// An empty value is kept if the field accepts any type or a second form, is a boolean, or is one of the optional
 		// fields for which empty differs from unset.
-		isOptional := optionalFields()[key] || (fieldShape.Optional && fieldShape.Kind == "array")
+		isOptional := OptionalFields()[key] || (fieldShape.Optional && fieldShape.Kind == "array")
 		meaningful := fieldShape.Kind == "" || fieldShape.Or != nil || fieldShape.Kind == "boolean" || isOptional
 
 		// An object with a "collection" is an entry of an application's resources, in which every value counts.
-		if value != nil && (meaningful || !isEmpty(value) || object.Has("collection")) {
+		if value != nil && (meaningful || !IsEmpty(value) || object.Has("collection")) {
 			out.SetValueForKey(key, value)
 		}
 	}
@@ -328,32 +290,32 @@ func trimToShape(v any, s *yamldoc.Shape) any {
 
 // writeSeparately writes an object that has files. The result is a single YAML file if all contents can be inlined, and
 // a directory otherwise.
-func (o *Object) writeSeparately(doc *ordered.Object, w siteWriter) error {
-	if err := o.eachTree(w.tree); err != nil {
+func writeSeparately(o *Object, doc *ordered.Object, w siteWriter) error {
+	if err := eachTree(o, w.tree); err != nil {
 		return err
 	}
 
-	if err := o.includeIgnored(w.root.Name(), doc); err != nil {
+	if err := includeIgnored(o, w.root.Name(), doc); err != nil {
 		return err
 	}
 
 	whole := *o
-	whole.whole = true
-	rest := slices.DeleteFunc(slices.Sorted(maps.Keys(o.Contents)), whole.isInline)
-	doc = whole.withInlineContents(doc)
+	whole.Whole = true
+	rest := slices.DeleteFunc(slices.Sorted(maps.Keys(o.Contents)), whole.IsInline)
+	doc = whole.WithInlineContents(doc)
 	if o.Type.Name == "application" {
 		doc = shortenApplication(o.Type, doc)
 	}
 
-	if len(rest)+len(o.trees) == 0 {
-		return writeYAML(o.home+".yaml", doc, w.file)
+	if len(rest)+len(o.Trees) == 0 {
+		return writeYAML(o.Path()+".yaml", doc, w.file)
 	}
 
-	if err := o.eachContent(rest, w.file); err != nil {
+	if err := eachContent(o, rest, w.file); err != nil {
 		return err
 	}
 
-	return writeYAML(path.Join(o.home, o.Type.Name+".yaml"), doc, w.file)
+	return writeYAML(path.Join(o.Path(), o.Type.Name+".yaml"), doc, w.file)
 }
 
 func writeYAML(name string, doc any, file func(string, []byte) error) error {

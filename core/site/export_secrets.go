@@ -1,7 +1,6 @@
 package site
 
 import (
-	"cmp"
 	"fmt"
 	"net/url"
 	"path"
@@ -18,16 +17,16 @@ const SecretsDir = "secrets"
 
 // ExtractSecrets makes WriteSite include the secrets of an export that has them. It replaces each mask with the tag
 // that names the secret's file. It returns a Conflict error if the server has withheld a secret.
-func (t *Tree) ExtractSecrets() error {
-	t.secrets = secretFiles{}
-	for _, o := range t.Objects {
-		plain := cmp.Or(o.unmasked, o.Doc)
+func (e *Export) ExtractSecrets() error {
+	e.secrets = secretFiles{}
+	for _, o := range e.Objects {
+		plain := o.UnmaskedDoc()
 		if masked := archive.MaskedFields("", plain); masked != nil {
 			return model.Errorf(model.Conflict, "the server returned %s for %s of %s: try again, or replace the value "+
 				"if that is its real text", archive.Mask, strings.Join(masked, ", "), o.Title())
 		}
 
-		t.secrets.extract(path.Join(SecretsDir, o.home), "", o.Doc, plain)
+		e.secrets.extract(path.Join(SecretsDir, o.Path()), "", o.Doc, plain)
 	}
 
 	return nil
@@ -41,7 +40,7 @@ type secretFiles map[string][]byte
 func (files secretFiles) extract(dir, prefix string, doc *ordered.Object, plain any) {
 	for _, key := range doc.Keys() {
 		list, isList := doc.Get(key).([]any)
-		secret := field(plain, key)
+		secret := FieldOf(plain, key)
 		switch {
 		case archive.MaskedFields("", doc.Get(key)) == nil:
 		case isList && key != "value":
@@ -80,11 +79,11 @@ func (files secretFiles) add(dir, name string, secret any) yamldoc.Tagged {
 
 	if text, ok := secret.(string); ok && trimSingleLine(text) == text {
 		files[file] = []byte(text)
-		return yamldoc.Tagged{Tag: tagFile, Value: file}
+		return yamldoc.Tagged{Tag: TagFile, Value: file}
 	}
 
 	files[file] = model.ToJSON(secret)
-	return yamldoc.Tagged{Tag: tagJSONFile, Value: file}
+	return yamldoc.Tagged{Tag: TagJSONFile, Value: file}
 }
 
 // write creates the files, which only their owner may read and which Git ignores.

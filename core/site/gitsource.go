@@ -45,7 +45,7 @@ func gitShape() *yamldoc.Shape {
 		Kind: "string",
 		Doc:  "The directory with application.yaml, or the application's YAML file. The default is the repository's root.",
 	})
-	s.Set(keyRenamedFrom, &yamldoc.Shape{Kind: "string"})
+	s.Set(KeyRenamedFrom, &yamldoc.Shape{Kind: "string"})
 	return s
 }
 
@@ -167,12 +167,12 @@ func (r *siteReader) fetchApplication(n *yamldoc.Node) (*yamldoc.Node, error) {
 
 	// The repository's authors must not read the secrets of whoever applies the site, or take over another application.
 	r.refuseTags(app)
-	for _, key := range []string{"name", keyRenamedFrom} {
+	for _, key := range []string{"name", KeyRenamedFrom} {
 		app.Remove(key)
 	}
 
-	if old := n.Get(keyRenamedFrom); old != nil {
-		app.Set(keyRenamedFrom, old)
+	if old := n.Get(KeyRenamedFrom); old != nil {
+		app.Set(KeyRenamedFrom, old)
 	}
 
 	app.Set("fetchedFrom", n.NewScalar(source.String()))

@@ -49,7 +49,7 @@ func newRepository(t *testing.T) (url, commit string) {
 	return "file://" + dir, commit
 }
 
-func readGitSite(t *testing.T, url, commit, path string) (*Tree, error) {
+func readGitSite(t *testing.T, url, commit, path string) (*Site, error) {
 	t.Helper()
 	dir := t.TempDir()
 	text := fmt.Sprintf("site: s\napplications:\n  shop: {git: %q, commit: %q, path: %q}\n", url, commit, path)
@@ -69,11 +69,11 @@ func TestApplicationFromGitHasItsFilesButCannotRenameAnother(t *testing.T) {
 	}
 
 	app := tree.Objects[1]
-	if app.name != "shop" || app.renamedFrom != "" || len(tree.ignored) > 0 {
-		t.Errorf("the application %q is renamed from %q, and %q are ignored", app.name, app.renamedFrom, tree.ignored)
+	if app.Name != "shop" || app.RenamedFrom != "" || len(tree.ignored) > 0 {
+		t.Errorf("the application %q is renamed from %q, and %q are ignored", app.Name, app.RenamedFrom, tree.ignored)
 	}
 
-	if entries := app.trees["t"].Entries; entries[len(entries)-1].Mode != 0o755 {
+	if entries := app.Trees["t"].Entries; entries[len(entries)-1].Mode != 0o755 {
 		t.Errorf("the tree has %+v", entries)
 	}
 

@@ -51,12 +51,12 @@ func (h Hotfix) changedUnits() map[unit]bool {
 				other = o.withoutContent()
 			}
 
-			if o.wantsMachine != other.wantsMachine {
+			if o.WantsMachine != other.WantsMachine {
 				changed[unit{path: machineOf(o).home}] = true
 			}
 
 			// The client may have the same document for both, although the server will keep its copy for one.
-			if o.lock.Digest != other.lock.Digest {
+			if o.Lock.Digest != other.Lock.Digest {
 				changed[unit{path: o.home}] = true
 			}
 
@@ -152,7 +152,7 @@ func (d *Difference) lackingIn(environment string, changed map[unit]bool) (lacki
 	}
 
 	// These objects have no versions themselves, but their settings and labels do.
-	isLive := d.local.owner == nil || d.local.Type.Name == "environment" || d.local.Type.Name == "host"
+	isLive := d.local.Owner == nil || d.local.Type.Name == "environment" || d.local.Type.Name == "host"
 	if d.Action == Create && !isLive && !changed[unit{path: d.Path}] {
 		return []string{d.Title()}
 	}
@@ -170,7 +170,7 @@ func (d *Difference) lackingIn(environment string, changed map[unit]bool) (lacki
 
 // isVersionedIn reports whether a promotion or a hotfix can change an object, or its settings, for an environment.
 func (o *Object) isVersionedIn(environment string) bool {
-	if o.owner == nil {
+	if o.Owner == nil {
 		return true
 	}
 
@@ -178,9 +178,9 @@ func (o *Object) isVersionedIn(environment string) bool {
 	case "application", "role", "hostgroup":
 		return true
 	case "environment":
-		return o.name == environment
+		return o.Name == environment
 	case "host", "context":
-		return o.owner.isVersionedIn(environment)
+		return o.Owner.isVersionedIn(environment)
 	}
 
 	return false
@@ -196,8 +196,8 @@ func (d *Difference) describe(u unit) string {
 }
 
 func errOtherVersion(d Difference, u unit, environment string) error {
-	for name, tree := range items(cmp.Or(d.local, d.server).Doc, "trees") {
-		if !isEmpty(tree.Get(keyInclude)) {
+	for name, tree := range Items(cmp.Or(d.local, d.server).Doc, "trees") {
+		if !IsEmpty(tree.Get(KeyInclude)) {
 			return model.Errorf(model.Conflict, "tree %s of %s includes files that Git ignores, so a hotfix cannot "+
 				"tell what you have edited; nothing was done: apply the site normally, and promote it", name, d.Title())
 		}

@@ -87,10 +87,10 @@ func nameInLibrary(top *ordered.Object, objects []*Object, docs map[*Object]*ord
 
 	var names []any
 	for _, o := range objects {
-		if !o.isAsInLibrary(docs[o]) {
+		if !isAsInLibrary(o, docs[o]) {
 			others = append(others, o)
-		} else if !slices.Contains(inRoles, any(o.name)) {
-			names = append(names, o.name)
+		} else if !slices.Contains(inRoles, any(o.Name)) {
+			names = append(names, o.Name)
 		}
 	}
 
@@ -102,21 +102,21 @@ func nameInLibrary(top *ordered.Object, objects []*Object, docs map[*Object]*ord
 }
 
 // isAsInLibrary reports whether o is an unmodified copy of a library application. doc is o's document in site form.
-func (o *Object) isAsInLibrary(doc *ordered.Object) bool {
-	app, err := library.Get(o.name)
+func isAsInLibrary(o *Object, doc *ordered.Object) bool {
+	app, err := library.Get(o.Name)
 	if err != nil || o.Type.Name != "application" {
 		return false
 	}
 
 	whole := *o
-	whole.whole = true
+	whole.Whole = true
 	for name := range o.Contents {
-		if !whole.isInline(name) {
+		if !whole.IsInline(name) {
 			return false
 		}
 	}
 
 	want, _ := app.Document() // after an error, the comparison below fails
-	have, err := model.Decode[model.Application](model.ToJSON(whole.withInlineContents(doc)))
+	have, err := model.Decode[model.Application](model.ToJSON(whole.WithInlineContents(doc)))
 	return err == nil && have.CopyOf == want.CopyOf && have.DriftRule == want.DriftRule && library.Diff(have, want) == ""
 }

@@ -1,127 +1,11 @@
 package site
 
 import (
-	"fmt"
 	"slices"
 
-	"github.com/muster-hq/muster/api/answerfiles"
-	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
-	"github.com/muster-hq/muster/fsm/model/yamldoc"
 )
-
-// Keys that only a site has.
-const (
-	keyMachine = "machine" // of a host
-	keyFlavor  = "flavor"  // of a distribution
-)
-
-// isSiteKey reports whether a key of an object of type t is not a field of the API's document.
-func isSiteKey(t model.Type, key string) bool {
-	return (t.Name == "host" && key == keyMachine) || (t.Name == "distribution" && key == keyFlavor)
-}
-
-// allowMachineKeys adds to the shape of an object of type t the keys with which a site declares machines.
-func allowMachineKeys(t model.Type, s *yamldoc.Shape) {
-	switch t.Name {
-	case "host":
-		s.Set(keyMachine, &yamldoc.Shape{Kind: "boolean", Doc: "Whether the site creates a machine on the host's platform."})
-	case "distribution":
-		s.Set(keyFlavor, &yamldoc.Shape{
-			Kind: "string",
-			Doc:  "The built-in answer file and default settings to use: " + model.FlavorNames() + ".",
-		})
-	case "platform":
-		s.Fields["driver"].Or = &yamldoc.Shape{Kind: "string"}
-		s.Fields["driver"].Doc = "The driver: libvirt, agent, ec2, pxe, free or program.NAME."
-	}
-}
-
-// translateMachineKeys completes an object from the keys that allowMachineKeys adds. n describes the object.
-func (r *siteReader) translateMachineKeys(o *Object, n *yamldoc.Node) {
-	switch {
-	case o.Type.Name == "host" && n.Get(keyMachine) != nil:
-		o.wantsMachine = n.Get(keyMachine).Scalar == true
-		if o.wantsMachine && n.Get("platform") == nil {
-			r.Add(n.Get(keyMachine), `%s: "platform" is missing: name the platform that creates the machine`, o.Title())
-		}
-	case o.Type.Name == "distribution" && n.Get(keyFlavor) != nil:
-		flavor, ok := model.FlavorNamed(n.Get(keyFlavor).Text())
-		if !ok {
-			r.Add(n.Get(keyFlavor), "there is no flavor %.40q: choose one of %s", n.Get(keyFlavor).Text(), model.FlavorNames())
-			return
-		}
-
-		o.addFlavor(flavor)
-	case o.Type.Name == "platform" && n.Get("driver") != nil:
-		r.expandDriver(o, n.Get("driver"))
-	}
-}
-
-// expandDriver replaces the name of a platform's driver with its class. Like the flag --driver, a name also asks for
-// the driver's parameters and templates.
-func (r *siteReader) expandDriver(o *Object, n *yamldoc.Node) {
-	name, isShort := o.Doc.Get("driver").(string)
-	if !isShort {
-		name, _ = field(o.Doc.Get("driver"), "className").(string)
-	}
-
-	class, err := model.DriverClass(name)
-	switch {
-	case !isShort && (err != nil || class == name):
-		return
-	case err != nil:
-		r.Add(n, "there is no driver %.40q: %v", name, err)
-		class = name
-	}
-
-	driver := ordered.New()
-	driver.SetValueForKey("className", class)
-	o.Doc.SetValueForKey("driver", driver)
-	o.usesDefaults = true
-}
-
-// addFlavor adds a flavor's settings, answer file and parameters to a distribution, except for the ones that it has.
-func (o *Object) addFlavor(flavor model.Flavor) {
-	o.onlyNamed = false
-	add := func(list string, item map[string]any) {
-		doc, _ := ordered.DecodeObject(model.ToJSON(item)) // a map always encodes as an object
-		all, _ := o.Doc.Get(list).([]any)
-		o.Doc.SetValueForKey(list, append(all, doc))
-	}
-
-	declared := itemNames(o.Doc, "settings")
-	for _, p := range flavor.Parameters {
-		if !slices.ContainsFunc(model.Spellings(p.Key), func(key string) bool { return slices.Contains(declared, key) }) {
-			add("settings", map[string]any{"key": p.Key, "value": p.Value})
-		}
-	}
-
-	content, parameters := answerfiles.ForFlavor(flavor.Name)
-	own, _ := o.Doc.Get("parameters").([]any)
-	for _, p := range parameters {
-		if slices.ContainsFunc(own, func(item any) bool { return field(item, "key") == p.Key }) {
-			continue
-		}
-
-		item := map[string]any{"name": p.Name, "key": p.Key, "description": p.Description, "schema": p.Schema}
-		if p.Value != nil {
-			item["value"] = p.Value
-		}
-
-		add("parameters", item)
-	}
-
-	name := fmt.Sprint(items(o.Doc, "settings")[model.FlavorConfig].Get("value"))
-	if items(o.Doc, "files")[name] == nil {
-		add("files", map[string]any{"name": name})
-	}
-
-	if o.Contents[archive.FilesDir+"/"+name] == nil {
-		o.Contents[archive.FilesDir+"/"+name] = content
-	}
-}
 
 // machineType is the name of the type of the objects from machineOf.
 const machineType = "instance"
@@ -137,9 +21,9 @@ func machineOf(host *Object) *Object {
 		Single: true,
 	}
 
-	machine := newObject(t, host, host.name)
+	machine := NewObject(t, host, host.Name)
 	machine.Doc = ordered.New()
-	machine.source = host.source
+	machine.Source = host.Source
 	return machine
 }
 
@@ -158,7 +42,7 @@ func (d *Difference) machine() *Object {
 // site's objects by path.
 func unwantedMachines(server *Tree, inSite map[string]*Object, owned set) (hosts []*Object) {
 	for _, o := range server.Objects {
-		isWanted := inSite[o.home] != nil && inSite[o.home].wantsMachine
+		isWanted := inSite[o.home] != nil && inSite[o.home].WantsMachine
 		if o.Machine != nil && owned[idIn(o.Machine)] && owned.has(o) && !isWanted {
 			hosts = append(hosts, o)
 		}
@@ -172,9 +56,9 @@ func unwantedMachines(server *Tree, inSite map[string]*Object, owned set) (hosts
 func (c *Comparison) addMachines(local *Tree, onServer map[string]*Object, unwanted []*Object) {
 	var added []Difference
 	for _, o := range local.Objects {
-		if o.wantsMachine && c.needsMachine(onServer[o.home]) {
+		if o.WantsMachine && c.needsMachine(onServer[o.home]) {
 			added = append(added, Difference{Action: Create, Path: machineOf(o).home, local: machineOf(o)})
-			c.result.Machines = append(c.result.Machines, model.SiteMachine{Environment: o.owner.name, Host: o.name})
+			c.result.Machines = append(c.result.Machines, model.SiteMachine{Environment: o.Owner.Name, Host: o.Name})
 		}
 	}
 
@@ -191,8 +75,8 @@ func (c *Comparison) addMachines(local *Tree, onServer map[string]*Object, unwan
 
 		added = append(added, Difference{Action: Delete, Path: machineOf(host).home, server: machineOf(host)})
 		c.result.Machines = append(c.result.Machines, model.SiteMachine{
-			Environment: host.owner.name,
-			Host:        host.name,
+			Environment: host.Owner.Name,
+			Host:        host.Name,
 			IsDestroyed: true,
 			MachineID:   idIn(host.Machine),
 		})
@@ -211,7 +95,7 @@ func (c *Comparison) addMachines(local *Tree, onServer map[string]*Object, unwan
 func (c *Comparison) confirmedDestructions(unwanted []*Object) map[*Object]bool {
 	byName := map[string][]*Object{}
 	for _, host := range unwanted {
-		byName[host.name] = append(byName[host.name], host)
+		byName[host.Name] = append(byName[host.Name], host)
 		byName[host.fullName()] = []*Object{host}
 	}
 
@@ -255,7 +139,7 @@ func (c *Comparison) needsMachine(host *Object) bool {
 	case host.Machine.Get("canProvision") == true:
 		return true
 	case host.Doc.Get("state") == string(model.HostProvisioning):
-		c.result.Machines = append(c.result.Machines, model.SiteMachine{Environment: host.owner.name, Host: host.name})
+		c.result.Machines = append(c.result.Machines, model.SiteMachine{Environment: host.Owner.Name, Host: host.Name})
 	}
 
 	return false
@@ -272,11 +156,11 @@ func (c *Comparison) postponeDeletions(host *Object) {
 		var isNeeded bool
 		switch kind := d.server.Type.Name; kind {
 		case "platform", "distribution":
-			isNeeded = host.Doc.Get(kind) == d.server.name
+			isNeeded = host.Doc.Get(kind) == d.server.Name
 		case "application":
-			isNeeded = slices.Contains(names(host.Doc.Get("applications")), d.server.name)
+			isNeeded = slices.Contains(NamesIn(host.Doc.Get("applications")), d.server.Name)
 		default:
-			isNeeded = d.server.Type.Single && d.server.owner == host
+			isNeeded = d.server.Type.Single && d.server.Owner == host
 		}
 
 		if isNeeded {

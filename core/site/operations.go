@@ -42,8 +42,8 @@ func (o *Object) op(route string) Operation {
 		op.Level = o.Type.Name
 	}
 
-	for at := o; at != nil; at = at.owner {
-		op.Params[at.Type.Param] = at.name
+	for at := o; at != nil; at = at.Owner {
+		op.Params[at.Type.Param] = at.Name
 	}
 
 	return op
@@ -85,7 +85,7 @@ func (c *Comparison) Operations() (edits, provisions []Operation) {
 	for _, d := range c.differences {
 		if d.renames() {
 			old := d.server.beforeRename
-			renames = append(renames, old.op(old.Type.Route+".update").withBody(map[string]string{"name": d.local.name}))
+			renames = append(renames, old.op(old.Type.Route+".update").withBody(map[string]string{"name": d.local.Name}))
 			d.Fields = d.Fields[1:]
 		}
 
@@ -108,8 +108,8 @@ func (c *Comparison) Operations() (edits, provisions []Operation) {
 // deletion returns the operations that delete a server's object. owned is what the site owns.
 func (o *Object) deletion(owned set) (ops []Operation) {
 	// An installation stays if a role assigns its application, but must not keep the site's settings.
-	settings := items(o.Doc, "settings")
-	for _, key := range itemNames(o.Doc, "settings") {
+	settings := Items(o.Doc, "settings")
+	for _, key := range ItemNames(o.Doc, "settings") {
 		if o.Type.Name == "context" && owned[idIn(settings[key])] {
 			ops = append(ops, o.itemOp("settings", "delete", key))
 		}
@@ -123,10 +123,10 @@ func (o *Object) deletion(owned set) (ops []Operation) {
 func (d *Difference) operations() (ops []Operation) {
 	o := d.local
 	switch {
-	case d.Action == Create || o.name != d.server.name: // a host may switch to another platform or distribution
+	case d.Action == Create || o.Name != d.server.Name: // a host may switch to another platform or distribution
 		ops = append(ops, o.creation())
-	case o.whole && o.Type.Files && len(d.Fields) > 0:
-		ops = append(ops, o.op(o.Type.Route+".update").withFlag("parts").withBody(o.withInlineContents(o.Doc)))
+	case o.Whole && o.Type.Files && len(d.Fields) > 0:
+		ops = append(ops, o.op(o.Type.Route+".update").withFlag("parts").withBody(o.WithInlineContents(o.Doc)))
 	default:
 		ops = d.updates()
 	}
@@ -136,14 +136,14 @@ func (d *Difference) operations() (ops []Operation) {
 
 // creation returns the operation that creates an object with its settings, parameters and file definitions.
 func (o *Object) creation() Operation {
-	op := o.op(o.Type.Route + ".create").withBody(o.withInlineContents(o.ownDoc(true)))
+	op := o.op(o.Type.Route + ".create").withBody(o.WithInlineContents(o.ownDoc(true)))
 	op.creates = true
 	delete(op.Params, o.Type.Param) // the path ends with the collection
 	if o.Type.Single {
 		op.Route = o.Type.Route + ".set"
 	}
 
-	if o.usesDefaults {
+	if o.UsesDefaults {
 		op.Flag = "default"
 	}
 
@@ -169,7 +169,7 @@ func (d *Difference) updates() (ops []Operation) {
 	o := d.local
 	lists := map[string]map[string]*ordered.Object{}
 	for _, list := range []string{"settings", "files", "parameters"} {
-		lists[list] = items(o.Doc, list)
+		lists[list] = Items(o.Doc, list)
 	}
 
 	var settings []any
@@ -223,7 +223,7 @@ func (d *Difference) uploads() (ops []Operation) {
 	files.Files = map[string][]byte{}
 	for name, content := range o.Contents {
 		switch {
-		case !isNeeded(contentPart, name) || o.isInline(name):
+		case !isNeeded(contentPart, name) || o.IsInline(name):
 		case name == archive.PictureFile:
 			picture := o.op("thumb.set")
 			picture.Body = content
@@ -237,10 +237,10 @@ func (d *Difference) uploads() (ops []Operation) {
 		ops = append(ops, files)
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(o.trees)) {
+	for _, name := range slices.Sorted(maps.Keys(o.Trees)) {
 		if isNeeded(treePart, name) {
-			tree := o.itemOp("trees", "content.set", name).withBody(o.trees[name].Entries)
-			tree.Tree = o.trees[name]
+			tree := o.itemOp("trees", "content.set", name).withBody(o.Trees[name].Entries)
+			tree.Tree = o.Trees[name]
 			ops = append(ops, tree)
 		}
 	}
@@ -263,7 +263,7 @@ func (c *Comparison) Run(tx *state.Tx, ops []Operation, write func(Operation) (a
 		o := op.object
 		result, err := write(op)
 		if err != nil {
-			return WithTitle(strings.TrimPrefix(o.source+": "+o.Title(), ": "), err)
+			return WithTitle(strings.TrimPrefix(o.Source+": "+o.Title(), ": "), err)
 		}
 
 		if op.creates {

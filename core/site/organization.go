@@ -63,7 +63,7 @@ func (org Organization) Export(withSecrets bool) (export model.SiteExport, err e
 func (l *loader) hiddenSettings() set {
 	hidden := set{}
 	for _, o := range l.tree.Objects {
-		shown := items(o.Doc, "settings")
+		shown := Items(o.Doc, "settings")
 		for _, row := range lookup.SettingRows(l.State, idIn(o.Doc)) {
 			hidden[row.ID] = shown[row.Name] == nil
 		}
@@ -75,7 +75,7 @@ func (l *loader) hiddenSettings() set {
 // interest is the part of an organization that the comparison with a site needs.
 type interest struct {
 	hosts    map[string][]string // names of the declared hosts, by the name of their environment
-	contents map[typedName]bool  // the objects whose files are compared
+	contents map[TypedName]bool  // the objects whose files are compared
 	owners
 }
 
@@ -83,14 +83,14 @@ type interest struct {
 func (in *interest) add(site *Tree) {
 	for _, o := range site.all().Objects {
 		if o.Type.Name == "host" {
-			in.hosts[o.owner.name] = append(in.hosts[o.owner.name], o.name)
-			in.hosts[o.owner.renamedFrom] = append(in.hosts[o.owner.renamedFrom], o.name)
+			in.hosts[o.Owner.Name] = append(in.hosts[o.Owner.Name], o.Name)
+			in.hosts[o.Owner.RenamedFrom] = append(in.hosts[o.Owner.RenamedFrom], o.Name)
 		}
 	}
 
 	for _, o := range site.Objects {
-		in.contents[typedName{o.Type.Name, o.name}] = true
-		in.contents[typedName{o.Type.Name, o.renamedFrom}] = true
+		in.contents[TypedName{o.Type.Name, o.Name}] = true
+		in.contents[TypedName{o.Type.Name, o.RenamedFrom}] = true
 	}
 }
 
@@ -110,7 +110,7 @@ func (l *loader) load() error {
 	l.layout = archive.NewSiteLayout()
 	l.tree = &Tree{Organization: l.Row.Name, complete: map[string]bool{}}
 	l.contents = Contents{}
-	return l.add(newObject(l.layout.Organization(), nil, l.Row.Name))
+	return l.add(NewObject(l.layout.Organization(), nil, l.Row.Name))
 }
 
 // add reads an object and its descendants, in the order in which they can be created.
@@ -120,7 +120,7 @@ func (l *loader) add(o *Object) error {
 	}
 
 	// A role describes the applications that it installs, unless they have settings or services of their own.
-	if isByRole(o) && isEmpty(o.Doc.Get("settings")) && isEmpty(o.Doc.Get("services")) {
+	if isByRole(o) && IsEmpty(o.Doc.Get("settings")) && IsEmpty(o.Doc.Get("services")) {
 		return nil
 	}
 
@@ -137,7 +137,7 @@ func (l *loader) add(o *Object) error {
 		}
 
 		for _, name := range children {
-			if err := l.add(newObject(t, o, name)); err != nil {
+			if err := l.add(NewObject(t, o, name)); err != nil {
 				return err
 			}
 		}
@@ -164,7 +164,7 @@ func (l *loader) read(op Operation) (*ordered.Object, error) {
 
 	// An export needs to know which settings a site owns. See siteSetting.
 	if l.interest != nil {
-		for _, setting := range items(doc, "settings") {
+		for _, setting := range Items(doc, "settings") {
 			setting.RemoveValueForKey("site")
 		}
 	}
@@ -203,9 +203,9 @@ func (l *loader) readDocuments(o *Object) (err error) {
 // unmaskEmptyDefaults lets the comparison see the secret defaults that are empty, as the library's are. Any other
 // default that the caller may not read differs from every value.
 func (l *loader) unmaskEmptyDefaults(o *Object) {
-	for name, parameter := range items(o.unmasked, "parameters") {
+	for name, parameter := range Items(o.unmasked, "parameters") {
 		stored, _ := document.Parameter(l.State, l.Row.ID, idIn(o.Doc), name, lookup.Show{}) // zero if there is none
-		if value, err := ordered.Decode(stored.Value); err == nil && isEmpty(value) {
+		if value, err := ordered.Decode(stored.Value); err == nil && IsEmpty(value) {
 			parameter.SetValueForKey("value", value)
 		}
 	}
@@ -215,7 +215,7 @@ func (l *loader) unmaskEmptyDefaults(o *Object) {
 // read them. They have no value to compare, so every guess differs. Sealing is randomized, so a sealed text can't
 // confirm a guess either.
 func (l *loader) addHiddenSecrets(o *Object) {
-	shown := items(o.Doc, "settings")
+	shown := Items(o.Doc, "settings")
 	for _, row := range lookup.SettingRows(l.State, idIn(o.Doc)) {
 		if shown[row.Name] != nil || (row.Sealed == "" && !l.interest.recorded[row.ID]) {
 			continue
@@ -239,7 +239,7 @@ func withSetting(doc *ordered.Object, setting model.Setting) *ordered.Object {
 
 // readContents reads the files, trees and picture of an object. Whoever may view the organization may download them.
 func (l *loader) readContents(o *Object) (err error) {
-	if !o.Type.Files || (l.interest != nil && !l.interest.contents[typedName{o.Type.Name, o.name}]) {
+	if !o.Type.Files || (l.interest != nil && !l.interest.contents[TypedName{o.Type.Name, o.Name}]) {
 		return nil
 	}
 
@@ -249,7 +249,7 @@ func (l *loader) readContents(o *Object) (err error) {
 		l.contents.add(picture)
 	}
 
-	for _, name := range itemNames(o.Doc, "files") {
+	for _, name := range ItemNames(o.Doc, "files") {
 		content, err := orchestrate.FileContent(l.State, l.Row.ID, id, name)
 		if err != nil {
 			return err
@@ -261,12 +261,12 @@ func (l *loader) readContents(o *Object) (err error) {
 		}
 	}
 
-	for _, name := range o.treeNames() {
-		if o.trees[name], err = orchestrate.TreeContent(l.State, l.Row.ID, id, name); err != nil {
+	for _, name := range o.TreeNames() {
+		if o.Trees[name], err = orchestrate.TreeContent(l.State, l.Row.ID, id, name); err != nil {
 			return err
 		}
 
-		if err := l.keep(o.trees[name].Contents); err != nil {
+		if err := l.keep(o.Trees[name].Contents); err != nil {
 			return err
 		}
 	}
@@ -294,7 +294,7 @@ func (l *loader) childNames(owner *Object, t model.Type) ([]string, error) {
 	case t.Name == "host":
 		return l.hostNames(owner), nil
 	case t.Owner == "host", t.Name == "environment": // the owner's document names them
-		return names(owner.Doc.Get(t.Path)), nil
+		return NamesIn(owner.Doc.Get(t.Path)), nil
 	}
 
 	list, err := l.read(owner.op(t.Route + ".list").withFlag("obfuscate"))
@@ -302,7 +302,7 @@ func (l *loader) childNames(owner *Object, t model.Type) ([]string, error) {
 		return nil, err
 	}
 
-	return itemNames(list, "items"), nil
+	return ItemNames(list, "items"), nil
 }
 
 // hostNames returns the names of an environment's hosts that are of interest and that the caller may read.
@@ -324,7 +324,7 @@ func (l *loader) hostIDs(env *Object) (ids []string) {
 		return all
 	}
 
-	for _, name := range l.interest.hosts[env.name] {
+	for _, name := range l.interest.hosts[env.Name] {
 		if host, err := lookup.HostByName(l.State, l.Row.ID, envID, name); err == nil {
 			ids = append(ids, host.ID)
 		}

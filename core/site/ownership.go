@@ -105,17 +105,17 @@ func (c *Comparison) claim(server, local *Object) (conflicts []string) {
 
 	// Every site names the organization, which makes none of them its owner.
 	isDeclared := local != nil && !local.refersTo(server, c.foreign) &&
-		(local.owner != nil || len(local.declaredFields()) > 0)
+		(local.Owner != nil || len(local.declaredFields()) > 0)
 	claim(server.Doc, cmp.Or(server.home, "the organization"), isDeclared, c.mayChange(server))
 
 	local = cmp.Or(local, server.withoutContent())
 	if server.Machine != nil {
-		claim(server.Machine, machineOf(server).home, local.wantsMachine, true)
+		claim(server.Machine, machineOf(server).home, local.WantsMachine, true)
 	}
 
-	declared := items(local.Doc, "settings")
-	settings := items(server.Doc, "settings")
-	for _, key := range itemNames(server.Doc, "settings") {
+	declared := Items(local.Doc, "settings")
+	settings := Items(server.Doc, "settings")
+	for _, key := range ItemNames(server.Doc, "settings") {
 		claim(settings[key], path.Join(server.home, "settings", key), declared[key] != nil, true)
 	}
 
@@ -133,7 +133,7 @@ func (c *Comparison) claimFields(server, local *Object) {
 
 	mayClaim := c.mayChange(server) && c.mayDeploy(server)
 	c.recordFields(local, slices.DeleteFunc(local.declaredFields(), func(key string) bool {
-		isFilled := isEmpty(server.Doc.Get(key)) && !isEmpty(local.Doc.Get(key))
+		isFilled := IsEmpty(server.Doc.Get(key)) && !IsEmpty(local.Doc.Get(key))
 		return !mayClaim && !isFilled && !slices.Contains(c.record.Fields[id], key)
 	}))
 }
@@ -141,7 +141,7 @@ func (c *Comparison) claimFields(server, local *Object) {
 // recordFields notes the fields that the site declares for an object.
 func (c *Comparison) recordFields(o *Object, fields []string) {
 	delete(c.next.Fields, c.ids[o.home])
-	if !o.whole && (len(fields) > 0 || o.Type.Name == "host") {
+	if !o.Whole && (len(fields) > 0 || o.Type.Name == "host") {
 		c.next.Fields[c.ids[o.home]] = fields
 	}
 }
@@ -189,7 +189,7 @@ func (c *Comparison) mayDeployToDependents(envID string) bool {
 
 // place returns the IDs of the environment and the host that a server's object is or belongs to, if any.
 func (o *Object) place() (envID, hostID string) {
-	for at := o; at != nil; at = at.owner {
+	for at := o; at != nil; at = at.Owner {
 		switch at.Type.Name {
 		case "environment":
 			envID = idIn(at.Doc)
@@ -223,7 +223,7 @@ func (t *Tree) ids() (ids []string) {
 			ids = append(ids, idIn(o.Machine))
 		}
 
-		for _, setting := range items(o.Doc, "settings") {
+		for _, setting := range Items(o.Doc, "settings") {
 			ids = append(ids, idIn(setting))
 		}
 	}
@@ -243,7 +243,7 @@ func (c *Comparison) Record(tx *state.Tx) (model.Site, error) {
 			continue
 		}
 
-		for _, name := range itemNames(d.local.Doc, "settings") {
+		for _, name := range ItemNames(d.local.Doc, "settings") {
 			key := model.SettingKey(c.ids[d.Path], name)
 			_, existed := state.Get[model.SettingRow](tx.Before(), key)
 			if row, ok := state.Get[model.SettingRow](tx.Untracked(), key); ok && !existed {

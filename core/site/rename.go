@@ -11,74 +11,40 @@ import (
 	"github.com/muster-hq/muster/internal/selector"
 )
 
-// keyRenamedFrom is the key with which a site specifies an object's earlier name.
-const keyRenamedFrom = "renamedFrom"
-
 // renamePart is the Field.list of the difference in a renamed object's name.
 const renamePart = "rename"
 
-func isRenamable(t model.Type) bool {
+// IsRenamable reports whether a site can rename the objects of a type.
+func IsRenamable(t model.Type) bool {
 	return t.Name == "application" || t.Name == "environment" || t.Name == "role"
 }
 
-// typedName identifies an application, environment or role.
-type typedName struct{ typeName, name string }
+// TypedName identifies an application, environment or role.
+type TypedName struct{ Type, Name string }
 
-// checkRenames records the mistakes that involve renamedFrom. An earlier name must not be used anywhere in the site. A
-// selector or link that kept it would select nothing, so hosts would lose applications or settings.
-func (r *siteReader) checkRenames() {
-	newNames := map[typedName]string{}
-	for _, o := range r.tree.Objects {
-		if o.renamedFrom == "" {
-			continue
-		}
-
-		old := typedName{o.Type.Name, o.renamedFrom}
-		if other, taken := newNames[old]; taken {
-			r.Add(r.nodes[o].Get(keyRenamedFrom), "%s %q is also renamed from %.80q: keep one", o.Type.Title, other, old.name)
-		}
-
-		newNames[old] = o.name
-	}
-
-	if len(newNames) == 0 {
-		return
-	}
-
-	for _, o := range r.tree.Objects {
-		for _, used := range o.usedNames() {
-			if newName, renamed := newNames[used]; renamed {
-				r.Add(r.nodes[o], "%s still uses the name %q of the %s that is renamed to %q: "+
-					"use the new name, or remove %s if the rename has been applied",
-					o.Title(), used.name, used.typeName, newName, keyRenamedFrom)
-			}
-		}
-	}
-}
-
-// usedNames returns the object's own name, and the names in its selector and in its settings' selectors and links.
-func (o *Object) usedNames() []typedName {
-	used := []typedName{{o.Type.Name, o.name}}
+// UsedNames returns the object's own name, and the names in its selector and in its settings' selectors and links.
+func (o *Object) UsedNames() []TypedName {
+	used := []TypedName{{o.Type.Name, o.Name}}
 	used = append(used, namesInSelector(o.Doc.Get("q"))...)
-	if isWorkflow(o.Type) {
+	if IsWorkflow(o.Type) {
 		stages, _ := o.Doc.Get("stages").([]any)
 		for _, part := range append([]any{o.Doc}, stages...) {
-			used = append(used, namesInSelector(field(part, "hosts"))...)
+			used = append(used, namesInSelector(FieldOf(part, "hosts"))...)
 		}
 	}
 
 	if after, ok := o.Doc.Get("after").([]any); ok && o.Type.Name == "role" {
 		for _, name := range after {
-			used = append(used, typedName{"role", fmt.Sprint(name)})
+			used = append(used, TypedName{"role", fmt.Sprint(name)})
 		}
 	}
 
-	settings := items(o.Doc, "settings")
-	for _, key := range itemNames(o.Doc, "settings") {
+	settings := Items(o.Doc, "settings")
+	for _, key := range ItemNames(o.Doc, "settings") {
 		used = append(used, namesInSelector(settings[key].Get("hosts"))...)
 		link, _ := settings[key].Get("link").(string)
 		if target, err := model.ParseLink(link); err == nil {
-			used = append(used, typedName{"environment", target.Environment}, typedName{"application", target.Application})
+			used = append(used, TypedName{"environment", target.Environment}, TypedName{"application", target.Application})
 		}
 	}
 
@@ -86,13 +52,13 @@ func (o *Object) usedNames() []typedName {
 }
 
 // namesInSelector returns the environments, roles and applications that v names, if it is a valid selector.
-func namesInSelector(v any) (used []typedName) {
+func namesInSelector(v any) (used []TypedName) {
 	text, _ := v.(string)
 	parsed, _ := selector.Parse(text) // other checks report errors
 	for _, key := range []string{"env", "environment", "role", "app", "application"} {
 		typeName := cmp.Or(map[string]string{"env": "environment", "app": "application"}[key], key)
 		for _, value := range selector.ValuesOf(parsed, key) {
-			used = append(used, typedName{typeName, value.Text})
+			used = append(used, TypedName{typeName, value.Text})
 		}
 	}
 
@@ -103,23 +69,23 @@ func namesInSelector(v any) (used []typedName) {
 // comparison pairs them with the site's objects. A rename has no effect unless the server has the old name and lacks
 // the new one, so it can stay in the site after it has been applied. References in documents keep the old names.
 func (t *Tree) withRenames(site *Tree) *Tree {
-	exists := map[typedName]bool{}
+	exists := map[TypedName]bool{}
 	for _, o := range t.Objects {
-		exists[typedName{o.Type.Name, o.name}] = true
+		exists[TypedName{o.Type.Name, o.Name}] = true
 	}
 
-	newNames := map[typedName]string{}
+	newNames := map[TypedName]string{}
 	for _, o := range site.Objects {
-		old := typedName{o.Type.Name, o.renamedFrom}
-		if o.renamedFrom == "" || !exists[old] || exists[typedName{o.Type.Name, o.name}] {
+		old := TypedName{o.Type.Name, o.RenamedFrom}
+		if o.RenamedFrom == "" || !exists[old] || exists[TypedName{o.Type.Name, o.Name}] {
 			continue
 		}
 
-		newNames[old] = o.name
+		newNames[old] = o.Name
 
 		// A context has the name of its application.
 		if o.Type.Name == "application" {
-			newNames[typedName{"context", old.name}] = o.name
+			newNames[TypedName{"context", old.Name}] = o.Name
 		}
 	}
 
@@ -132,12 +98,12 @@ func (t *Tree) withRenames(site *Tree) *Tree {
 	for i, o := range t.Objects {
 		o = o.withRenamedSettings(newNames) // a role has no children
 		out.Objects[i] = o
-		name, renamed := newNames[typedName{o.Type.Name, o.name}]
-		if !renamed && moved[o.owner] == nil {
+		name, renamed := newNames[TypedName{o.Type.Name, o.Name}]
+		if !renamed && moved[o.Owner] == nil {
 			continue
 		}
 
-		moved[o] = o.movedTo(moved[o.owner], name)
+		moved[o] = o.movedTo(moved[o.Owner], name)
 		out.Objects[i] = moved[o]
 		for _, child := range archive.NewSiteLayout().Children(o.Type) {
 			out.complete[collection(moved[o], child)] = true
@@ -152,16 +118,16 @@ func (o *Object) movedTo(owner *Object, name string) *Object {
 	out := *o
 	out.beforeRename = o
 	if owner != nil {
-		out.owner = owner
+		out.Owner = owner
 	}
 
 	if name != "" {
-		out.name = name
+		out.Name = name
 		out.Doc = o.Doc.Clone()
 		out.Doc.SetValueForKey(o.Type.NameField, name)
 	}
 
-	out.home = archive.Path(o.Type, out.owner.home, out.name)
+	out.home = archive.Path(o.Type, out.Owner.home, out.Name)
 	return &out
 }
 
@@ -170,7 +136,7 @@ func (o *Object) movedTo(owner *Object, name string) *Object {
 func withRenameFields(all []Difference, desired *Tree, onServer map[string]*Object) []Difference {
 	for _, o := range desired.Objects {
 		server := onServer[o.home]
-		if server == nil || server.beforeRename == nil || server.beforeRename.name == o.name || !isRenamable(o.Type) {
+		if server == nil || server.beforeRename == nil || server.beforeRename.Name == o.Name || !IsRenamable(o.Type) {
 			continue
 		}
 
@@ -180,7 +146,7 @@ func withRenameFields(all []Difference, desired *Tree, onServer map[string]*Obje
 			all = slices.Insert(all, i, Difference{Action: Update, Path: o.home, local: o, server: server})
 		}
 
-		name := Field{Name: "name", Server: server.beforeRename.name, Folder: o.name, list: renamePart}
+		name := Field{Name: "name", Server: server.beforeRename.Name, Folder: o.Name, list: renamePart}
 		all[i].Fields = slices.Insert(all[i].Fields, 0, name)
 	}
 

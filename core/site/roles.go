@@ -2,11 +2,9 @@ package site
 
 import (
 	"cmp"
-	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
-	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/selector"
 )
 
@@ -20,11 +18,11 @@ func usedFirst(objects []*Object) []*Object {
 	for _, o := range objects {
 		switch o.Type.Name {
 		case "role":
-			roles[o.name] = o
+			roles[o.Name] = o
 		case "environment":
-			environments[o.name] = o
+			environments[o.Name] = o
 		case "workflow":
-			workflows[o.name] = o
+			workflows[o.Name] = o
 		}
 	}
 
@@ -39,7 +37,7 @@ func usedFirst(objects []*Object) []*Object {
 		seen[o] = true
 
 		// This is true only if o is a role. Its selector is in the field q.
-		if roles[o.name] == o {
+		if roles[o.Name] == o {
 			text, _ := o.Doc.Get("q").(string)
 			parsed, _ := selector.Parse(text) // the server reports errors
 			for _, used := range selector.ValuesOf(parsed, "role") {
@@ -51,7 +49,7 @@ func usedFirst(objects []*Object) []*Object {
 			add(environments[source])
 		}
 
-		if workflows[o.name] == o {
+		if workflows[o.Name] == o {
 			for _, name := range o.workflowsRun() {
 				add(workflows[name])
 			}
@@ -67,84 +65,9 @@ func usedFirst(objects []*Object) []*Object {
 	return sorted
 }
 
-// allowApplicationSettings lets the shape of a role have its applications as a map with settings, as a host does.
-func allowApplicationSettings(role *yamldoc.Shape) {
-	application := &yamldoc.Shape{Kind: "object", Fields: map[string]*yamldoc.Shape{}}
-	application.Set("settings", role.Fields["settings"])
-	role.Fields["applications"].Or = &yamldoc.Shape{
-		Kind: "object",
-		Item: application,
-		Doc:  "Applications by name, each with the settings that apply only to it.",
-	}
-}
-
-// flattenApplicationSettings converts the roles whose applications are a map to the form that the API has: a list of
-// names, and settings with the key APPLICATION:KEY.
-func (r *siteReader) flattenApplicationSettings(top *yamldoc.Node) {
-	roles := cmp.Or(top.Get("roles"), &yamldoc.Node{})
-	for _, roleName := range roles.Keys {
-		role := roles.Fields[roleName]
-		apps := role.Get("applications")
-		if apps == nil || apps.Kind != "object" {
-			continue
-		}
-
-		names := apps.NewList()
-		settings := cmp.Or(role.Get("settings"), role.NewObject())
-		for _, name := range apps.Keys {
-			names.Items = append(names.Items, apps.Fields[name].NewScalar(name))
-			r.addQualified(settings, name, apps.Fields[name].Get("settings"))
-		}
-
-		role.Set("applications", names)
-		role.Set("settings", settings)
-	}
-}
-
-// addQualified adds an application's own settings, which may be nil, to the settings of its role.
-func (r *siteReader) addQualified(settings *yamldoc.Node, application string, own *yamldoc.Node) {
-	for _, key := range cmp.Or(own, &yamldoc.Node{}).Keys {
-		qualified := model.QualifiedKey(application, key)
-		if other := settings.Fields[qualified]; other != nil {
-			r.Add(own.Fields[key], "the setting %q is also in %s: keep one", qualified, other.At())
-		}
-
-		settings.Set(qualified, own.Fields[key])
-	}
-}
-
-// nestApplicationSettings is the inverse of flattenApplicationSettings, for a role that is being exported. It removes
-// the settings that it nests.
-func nestApplicationSettings(role, settings *ordered.Object) {
-	apps := ordered.New()
-	for _, name := range names(role.Get("applications")) {
-		apps.SetValueForKey(name, ordered.New())
-	}
-
-	if len(apps.Keys()) == 0 {
-		role.RemoveValueForKey("applications")
-	}
-
-	for _, qualified := range slices.Clone(settings.Keys()) {
-		name, key := model.SplitKey(qualified)
-		app, isAssigned := apps.Get(name).(*ordered.Object)
-		if !isAssigned {
-			continue
-		}
-
-		if !app.Has("settings") {
-			app.SetValueForKey("settings", ordered.New())
-		}
-
-		app.Get("settings").(*ordered.Object).SetValueForKey(key, settings.Get(qualified))
-		settings.RemoveValueForKey(qualified)
-		role.SetValueForKey("applications", apps)
-	}
-}
-
 // withRenamedSettings returns a server's role with the keys that its settings have after applications are renamed. It
 // returns any other object unchanged.
-func (o *Object) withRenamedSettings(newNames map[typedName]string) *Object {
+func (o *Object) withRenamedSettings(newNames map[TypedName]string) *Object {
 	if o.Type.Name != "role" {
 		return o
 	}
@@ -155,13 +78,13 @@ func (o *Object) withRenamedSettings(newNames map[typedName]string) *Object {
 	return &out
 }
 
-func withRenamedKeys(role *ordered.Object, newNames map[typedName]string) *ordered.Object {
+func withRenamedKeys(role *ordered.Object, newNames map[TypedName]string) *ordered.Object {
 	settings := []any{}
-	byKey := items(role, "settings")
-	for _, qualified := range itemNames(role, "settings") {
+	byKey := Items(role, "settings")
+	for _, qualified := range ItemNames(role, "settings") {
 		setting := byKey[qualified].Clone()
 		name, key := model.SplitKey(qualified)
-		if newName, isRenamed := newNames[typedName{"application", name}]; isRenamed {
+		if newName, isRenamed := newNames[TypedName{"application", name}]; isRenamed {
 			setting.SetValueForKey("key", model.QualifiedKey(newName, key))
 		}
 
@@ -171,4 +94,16 @@ func withRenamedKeys(role *ordered.Object, newNames map[typedName]string) *order
 	role = role.Clone()
 	role.SetValueForKey("settings", settings)
 	return role
+}
+
+// workflowsRun returns the names of the workflows that a workflow runs.
+func (o *Object) workflowsRun() (names []string) {
+	stages, _ := o.Doc.Get("stages").([]any)
+	for _, stage := range append([]any{o.Doc.Get("action")}, stages...) {
+		if name, ok := FieldOf(stage, "workflow").(string); ok {
+			names = append(names, name)
+		}
+	}
+
+	return names
 }

@@ -17,23 +17,8 @@ import (
 	"github.com/muster-hq/muster/library"
 )
 
-// The tags of a site.
-const (
-	tagFile     = "!file"
-	tagJSONFile = "!jsonfile"
-	tagVault    = "!vault"
-	tagSOPS     = "!sops"
-	tagText     = "!text"
-	tagEnv      = "!env"
-	tagSetting  = "!setting"
-	tagHosts    = "!hosts"
-	tagSealed   = "!sealed"
-	tagRef      = "!ref"
-	tagGenerate = "!generate"
-)
-
 func allTags() []string {
-	return append(yamldoc.SecretTags(), tagVault, tagText, tagSetting, tagHosts, tagSealed, tagRef, tagGenerate)
+	return append(yamldoc.SecretTags(), TagVault, TagText, TagSetting, TagHosts, TagSealed, TagRef, TagGenerate)
 }
 
 // shapeOf derives a shape, which describes the values allowed at one place in a site's YAML, from a Go type of the
@@ -120,7 +105,7 @@ func documentShape(t model.Type) *yamldoc.Shape {
 			Doc:  "Settings by key.",
 			Item: &yamldoc.Shape{
 				Tags:      allTags(),
-				InnerTags: []string{tagRef},
+				InnerTags: []string{TagRef},
 				Doc: "Any value, or !ref KEY, !generate LENGTH, !hosts SELECTOR, !sealed TEXT, !file PATH, !text PATH, " +
 					"!jsonfile PATH, !vault [PATH, ...], !sops PATH#KEY, !env NAME, or !setting with fields like link and " +
 					"schema. !ref can also stand inside a value.",
@@ -128,13 +113,13 @@ func documentShape(t model.Type) *yamldoc.Shape {
 		})
 	}
 
-	if isWorkflow(t) {
+	if IsWorkflow(t) {
 		allowShortSteps(s)
 	}
 
 	allowMachineKeys(t, s)
-	if isRenamable(t) {
-		s.Set(keyRenamedFrom, &yamldoc.Shape{
+	if IsRenamable(t) {
+		s.Set(KeyRenamedFrom, &yamldoc.Shape{
 			Kind: "string",
 			Doc:  "The earlier name. The " + t.Title + " is renamed instead of being deleted and created again.",
 		})
@@ -211,8 +196,8 @@ var siteShape = sync.OnceValue(func() *yamldoc.Shape {
 func settingShape() *yamldoc.Shape {
 	s := shapeOf(reflect.TypeFor[model.Setting]())
 	s.Remove("key")
-	s.Fields["value"].Tags = append(yamldoc.SecretTags(), tagText, tagRef)
-	s.Fields["value"].InnerTags = []string{tagRef}
+	s.Fields["value"].Tags = append(yamldoc.SecretTags(), TagText, TagRef)
+	s.Fields["value"].InnerTags = []string{TagRef}
 	return s
 }
 
@@ -222,22 +207,22 @@ func (r *siteReader) checkTag(n *yamldoc.Node, s *yamldoc.Shape, place string) {
 	switch {
 	case !slices.Contains(known, n.Tag):
 		r.Add(n, "%s: unknown tag %.40s: %s", place, n.Tag, yamldoc.Choose(n.Tag, known))
-	case !slices.Contains(s.Tags, n.Tag) && n.Tag == tagRef:
+	case !slices.Contains(s.Tags, n.Tag) && n.Tag == TagRef:
 		r.Add(n, "%s: only the value of a setting can contain %s: in an application, write ${%.80s}", place, n.Tag, n.Text())
-	case !slices.Contains(s.Tags, n.Tag) && slices.Contains(s.Tags, tagRef):
+	case !slices.Contains(s.Tags, n.Tag) && slices.Contains(s.Tags, TagRef):
 		r.Add(n, "%s: %s cannot stand here: make it the whole value of a setting of its own, and write !ref KEY here",
 			place, n.Tag)
 	case !slices.Contains(s.Tags, n.Tag):
 		r.Add(n, "%s: %s cannot stand here: make it the whole value of a setting of its own", place, n.Tag)
-	case n.Tag == tagGenerate:
+	case n.Tag == TagGenerate:
 		if generatedLength(n) <= 0 {
 			r.Add(n, "%s: %s must be followed by the number of characters, such as 32", place, n.Tag)
 		}
-	case n.Tag == tagSetting:
+	case n.Tag == TagSetting:
 		plain := *n
 		plain.Tag = ""
 		r.Check(&plain, settingShape(), place)
-	case n.Tag == tagVault:
+	case n.Tag == TagVault:
 		// Ansible has the same tag for an inline value.
 		if slices.Contains(vaultPatterns(n), "") || strings.HasPrefix(n.Text(), resourcetype.VaultHeader) {
 			r.Add(n, "%s: %s must be followed by the path of a Vault file, or by a list of paths", place, n.Tag)
@@ -257,12 +242,12 @@ func generatedLength(n *yamldoc.Node) int {
 // "role" for a file with one object, or a top-level key such as "roles" for a file that holds that key's value. Any
 // other name is an Invalid error.
 func Schema(of string) ([]byte, error) {
-	site := siteShape()
-	shapes := map[string]*yamldoc.Shape{"site": site}
+	top := siteShape()
+	shapes := map[string]*yamldoc.Shape{"site": top}
 	names := []string{"site"}
-	for _, key := range site.Keys {
-		if site.Fields[key].Kind == "object" {
-			shapes[key] = site.Fields[key]
+	for _, key := range top.Keys {
+		if top.Fields[key].Kind == "object" {
+			shapes[key] = top.Fields[key]
 			names = append(names, key)
 		}
 	}

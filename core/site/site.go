@@ -13,7 +13,6 @@ import (
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/typo"
 )
@@ -49,7 +48,7 @@ func IsSite(dir string) bool {
 // ReadSite reads and validates the site in dir, and translates it into objects. It does not contact a Muster server,
 // but fetches the applications that come from Git unless they are cached. If the site is invalid, the error is a
 // *model.Error with the code Invalid, which lists the first mistakes with their files and lines.
-func ReadSite(dir string, how SiteOptions) (*Tree, error) {
+func ReadSite(dir string, how SiteOptions) (*Site, error) {
 	tree, err := ReadSitePartly(dir, how)
 	if err != nil {
 		return nil, err
@@ -60,7 +59,7 @@ func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 
 // ReadSitePartly is like ReadSite, but may return a tree together with the mistakes, so that the caller can look for
 // more of them. Such a tree must never be applied, because it may lack objects.
-func ReadSitePartly(dir string, how SiteOptions) (*Tree, error) {
+func ReadSitePartly(dir string, how SiteOptions) (*Site, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "the directory cannot be read: %s", err)
@@ -77,7 +76,7 @@ func ReadSitePartly(dir string, how SiteOptions) (*Tree, error) {
 			root:     root,
 			dir:      dir,
 			layout:   archive.NewSiteLayout(),
-			tree:     &Tree{Dir: dir, complete: map[string]bool{}},
+			tree:     &Site{Tree: &Tree{}, Dir: dir},
 			sources:  map[string]bool{},
 			isCommit: how.IsCommit,
 		},
@@ -122,11 +121,8 @@ func ReadSitePartly(dir string, how SiteOptions) (*Tree, error) {
 // Declaration is an object as a site declares it.
 type Declaration struct {
 	*Object
-	Name  string
-	Owner *Object       // nil for the organization
-	Node  *yamldoc.Node // its YAML; for an application, with the short forms expanded
-	Dir   string        // the directory with its files and trees, or ""
-	Trees map[string]*filetree.Tree
+	Node *yamldoc.Node // its YAML; for an application, with the short forms expanded
+	Dir  string        // the directory with its files and trees, or ""
 
 	FromLibrary bool // it is a library application, whose nodes all have the position of its name in the site
 	IsInvalid   bool // ReadSitePartly has found a mistake in it
@@ -138,10 +134,7 @@ func (r *siteReader) declare(o *Object, n *yamldoc.Node, isInvalid bool) {
 	from := r.origins[n]
 	d := Declaration{
 		Object:      o,
-		Name:        o.name,
-		Owner:       o.owner,
 		Node:        n,
-		Trees:       o.trees,
 		FromLibrary: from.fromLibrary,
 		IsInvalid:   isInvalid,
 		IsBroken:    from.isBroken,

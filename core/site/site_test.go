@@ -148,7 +148,7 @@ func FuzzReadSite(f *testing.F) {
 			return
 		}
 
-		if got := Compare(tree, tree); len(got) > 0 {
+		if got := Compare(tree.Tree, tree.Tree); len(got) > 0 {
 			t.Fatalf("a site differs from itself: %+v", got)
 		}
 	})

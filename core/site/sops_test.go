@@ -14,7 +14,7 @@ sops: {version: 3.13.1}
 `
 
 // readWithSOPS reads a site with a secrets.yaml and two settings that have the same reference.
-func readWithSOPS(t *testing.T, content, reference string, sops *SOPS) (*Tree, error) {
+func readWithSOPS(t *testing.T, content, reference string, sops *SOPS) (*Site, error) {
 	t.Helper()
 	dir := t.TempDir()
 	settings := "site: s\nsettings:\n  a: !sops " + reference + "\n  b: !sops " + reference

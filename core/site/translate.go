@@ -90,8 +90,8 @@ func (r *siteReader) addTranslated(top *yamldoc.Node, owner *Object, t model.Typ
 		return nil
 	}
 
-	o := newObject(t, owner, name)
-	o.source = n.At()
+	o := NewObject(t, owner, name)
+	o.Source = n.At()
 	if r.origins[n].isBroken {
 		r.declare(o, n, true)
 		return nil
@@ -99,19 +99,19 @@ func (r *siteReader) addTranslated(top *yamldoc.Node, owner *Object, t model.Typ
 
 	before := r.Count()
 
-	o.whole = isWhole(t)
+	o.Whole = IsWhole(t)
 	o.Doc = r.ownFields(t, name, n)
-	o.onlyNamed = r.isOnlyNamed(o, n)
-	o.renamedFrom = n.Get(keyRenamedFrom).Text()
+	o.OnlyNamed = r.isOnlyNamed(o, n)
+	o.RenamedFrom = n.Get(KeyRenamedFrom).Text()
 	r.nodes[o] = n
-	if o.isFromLibrary() {
-		o.lock = r.tree.Lock[name]
+	if o.IsFromLibrary() {
+		o.Lock = r.tree.Lock[name]
 	}
 
 	// These fields can be percentages, so the API takes them as strings.
 	numberAsString(o.Doc.Get("waves"), "batch")
 	numberAsString(o.Doc.Get("gates"), "maxHosts")
-	if isWorkflow(t) {
+	if IsWorkflow(t) {
 		r.checkWorkflow(top, n)
 		o.Doc = normalizeWorkflow(o.Doc)
 	}
@@ -130,7 +130,7 @@ func (r *siteReader) addTranslated(top *yamldoc.Node, owner *Object, t model.Typ
 	r.tree.Objects = append(r.tree.Objects, o)
 	for _, childType := range r.layout.Children(t) {
 		// Marking the collection as complete lets --only name it, even if it is empty.
-		r.tree.complete[collection(o, childType)] = true
+		r.tree.MarkComplete(o, childType)
 		children := r.members(childType, n.Get(childType.Path))
 		for _, key := range children.Keys {
 			if err := r.addTranslated(top, o, childType, key, children.Fields[key]); err != nil {
@@ -160,7 +160,7 @@ func (r *siteReader) ownFields(t model.Type, name string, n *yamldoc.Node) *orde
 		value := n.Get(key)
 		isChild := slices.ContainsFunc(r.layout.Children(t), func(child model.Type) bool { return child.Path == key })
 		switch {
-		case value == nil, isChild, key == keyRenamedFrom, key == "settings" && t.Settings, t.Single && key == "name":
+		case value == nil, isChild, key == KeyRenamedFrom, key == "settings" && t.Settings, t.Single && key == "name":
 			continue
 		case isSiteKey(t, key):
 		case key == t.NameField && value.Text() != name:
@@ -197,7 +197,7 @@ func (r *siteReader) members(t model.Type, n *yamldoc.Node) *yamldoc.Node {
 
 // numberAsString turns a number of hosts into the string that the API takes, since that may also be a percentage.
 func numberAsString(v any, key string) {
-	if number, ok := field(v, key).(json.Number); ok {
+	if number, ok := FieldOf(v, key).(json.Number); ok {
 		v.(*ordered.Object).SetValueForKey(key, number.String())
 	}
 }
@@ -207,9 +207,9 @@ func (r *siteReader) value(n *yamldoc.Node) any {
 	switch {
 	case hasSecretTag(n):
 		return r.secretValue(n)
-	case n.Tag == tagText:
+	case n.Tag == TagText:
 		return r.publicText(n)
-	case n.Tag == tagRef:
+	case n.Tag == TagRef:
 		reference := ordered.New()
 		reference.SetValueForKey(model.ReferenceField, n.Text())
 		return reference
@@ -228,7 +228,7 @@ func (r *siteReader) value(n *yamldoc.Node) any {
 
 		switch {
 		case !hasSecretTag(n.Get("value")):
-		case n.Tag == tagSetting, out.Has("key"): // a setting, or the parameter that declares one
+		case n.Tag == TagSetting, out.Has("key"): // a setting, or the parameter that declares one
 			markSecret(out)
 		default: // a webhook's header or parameter
 			out.SetValueForKey("secret", true)
@@ -244,11 +244,11 @@ func (r *siteReader) value(n *yamldoc.Node) any {
 func (r *siteReader) secretValue(n *yamldoc.Node) (value any) {
 	isRead := r.how.Getenv != nil
 	switch {
-	case n.Tag == tagSOPS:
+	case n.Tag == TagSOPS:
 		isRead = r.how.SOPS != nil
 		value = r.sopsSecret(n)
 	case !isRead:
-	case n.Tag == tagJSONFile:
+	case n.Tag == TagJSONFile:
 		value = r.jsonSecret(n)
 	default:
 		value = r.secret(n)
@@ -308,7 +308,7 @@ func (r *siteReader) jsonSecret(n *yamldoc.Node) any {
 // secret returns the secret that an !env or !file node refers to, and records a mistake if it is missing or invalid.
 // The trailing newline of a single-line file is removed.
 func (r *siteReader) secret(n *yamldoc.Node) string {
-	if n.Tag == tagEnv {
+	if n.Tag == TagEnv {
 		if r.how.Getenv(n.Text()) == "" {
 			r.Add(n, "!env: the variable %s is not set, or empty: set it to the secret", n.Text())
 		}
@@ -381,16 +381,16 @@ func (r *siteReader) settings(owner *Object, all *yamldoc.Node) []any {
 		n := all.Fields[key]
 		doc := ordered.New()
 		switch {
-		case n.Tag == tagSetting && n.Kind == "object":
+		case n.Tag == TagSetting && n.Kind == "object":
 			doc = r.value(n).(*ordered.Object)
 		// The tag's name without its "!" is the name of the API's field.
-		case n.Tag == tagHosts || n.Tag == tagSealed:
+		case n.Tag == TagHosts || n.Tag == TagSealed:
 			doc.SetValueForKey(n.Tag[1:], n.Text())
-		case n.Tag == tagVault:
+		case n.Tag == TagVault:
 			r.addVault(owner, n, doc)
-		case n.Tag == tagGenerate:
+		case n.Tag == TagGenerate:
 			doc.SetValueForKey("generate", json.Number(strconv.Itoa(generatedLength(n))))
-		case n.Blank || n.Tag == tagSetting:
+		case n.Blank || n.Tag == TagSetting:
 			r.Add(n, "setting %q has no value: write one, or check the indentation of the next line", key)
 		default:
 			doc.SetValueForKey("value", r.value(n))
@@ -447,12 +447,12 @@ func (r *siteReader) addContents(o *Object, n *yamldoc.Node) error {
 
 	parameters, _ := o.Doc.Get("parameters").([]any)
 	for _, p := range parameters {
-		if p, ok := p.(*ordered.Object); ok && isEmpty(p.Get("name")) {
+		if p, ok := p.(*ordered.Object); ok && IsEmpty(p.Get("name")) {
 			p.SetValueForKey("name", p.Get("key"))
 		}
 	}
 
-	for name, file := range items(o.Doc, "files") {
+	for name, file := range Items(o.Doc, "files") {
 		content, inline := file.Get("content").(string)
 		file.RemoveValueForKey("content")
 		if !inline {
@@ -499,7 +499,7 @@ func (r *siteReader) validate(top *yamldoc.Node, o *Object, n *yamldoc.Node) {
 	switch {
 	// A context has the name of its application.
 	case o.Type.Name == "context":
-		appRefs = []*yamldoc.Node{{File: n.File, Line: n.Line, Scalar: o.name}}
+		appRefs = []*yamldoc.Node{{File: n.File, Line: n.Line, Scalar: o.Name}}
 	case o.Type.Name != "role":
 	case n.Get("hosts") == nil:
 		r.Add(n, `%s: "hosts" is missing: specify a selector like label.role:web, or "*" for all hosts`, o.Title())
@@ -525,23 +525,23 @@ func (r *siteReader) validate(top *yamldoc.Node, o *Object, n *yamldoc.Node) {
 	}
 
 	if o.Type.Name == "application" {
-		r.addLocatedError(n, o.Title(), o.validate(r.how), appyaml.Locate)
+		r.addLocatedError(n, o.Title(), validateObject(o, r.how), appyaml.Locate)
 	} else {
-		r.addError(n, o.Title(), o.validate(r.how))
+		r.addError(n, o.Title(), validateObject(o, r.how))
 	}
 }
 
-// validate runs the checks that the server would run on the object's document in isolation, and returns the first
+// validateObject runs the checks that the server would run on the object's document in isolation, and returns the first
 // error. An application's templates are only checked once the rest of it is valid.
-func (o *Object) validate(how SiteOptions) error {
+func validateObject(o *Object, how SiteOptions) error {
 	doc := o.Type.New()
-	text := model.ToJSON(o.withInlineContents(o.Doc))
+	text := model.ToJSON(o.WithInlineContents(o.Doc))
 	if err := json.Unmarshal(text, doc); err != nil {
 		return err
 	}
 
 	// Parts of the document that would have no effect are mistakes too.
-	if unused := o.unusedParts(); unused != nil {
+	if unused := o.UnusedParts(); unused != nil {
 		return &model.Error{Code: model.Invalid, Messages: unused}
 	}
 
@@ -552,7 +552,7 @@ func (o *Object) validate(how SiteOptions) error {
 	}
 
 	// The organization, which has no owner, is exempt from Validate.
-	if v, ok := doc.(interface{ Validate() error }); ok && o.owner != nil {
+	if v, ok := doc.(interface{ Validate() error }); ok && o.Owner != nil {
 		errs = append(errs, v.Validate())
 	}
 
@@ -564,7 +564,7 @@ func (o *Object) validate(how SiteOptions) error {
 		errs = append(errs, env.Gates.Validate())
 	}
 
-	if err := o.validateWaves(); err != nil {
+	if err := validateWaves(o); err != nil {
 		errs = append(errs, model.Errorf(model.Invalid, "waves: %v", err))
 	}
 
@@ -582,43 +582,13 @@ func (o *Object) validate(how SiteOptions) error {
 	return how.CheckTemplates(app, contents)
 }
 
-func (o *Object) validateWaves() error {
+func validateWaves(o *Object) error {
 	waves, err := model.Decode[model.Waves](model.ToJSON(o.Doc.Get("waves")))
 	if err != nil {
 		return err
 	}
 
 	return waves.Validate()
-}
-
-// isInline reports whether the named file's content is sent inside the object's document instead of being uploaded
-// separately. That applies to small text files of a site's applications.
-func (o *Object) isInline(content string) bool {
-	const most = 64 << 10
-	b := o.Contents[content]
-	return o.whole && !appformat.BehaviorOf(o.Doc).SeparateParts && path.Dir(content) == archive.FilesDir &&
-		b != nil && len(b) <= most && utf8.Valid(b)
-}
-
-// withInlineContents returns a copy of a document of the object, with the contents that are sent in it.
-func (o *Object) withInlineContents(doc *ordered.Object) *ordered.Object {
-	files, ok := doc.Get("files").([]any)
-	if !ok {
-		return doc
-	}
-
-	doc = doc.Clone()
-	files = slices.Clone(files)
-	for i, f := range files {
-		if name, _ := field(f, "name").(string); o.isInline(archive.FilesDir + "/" + name) {
-			file := f.(*ordered.Object).Clone()
-			file.SetValueForKey("content", string(o.Contents[archive.FilesDir+"/"+name]))
-			files[i] = file
-		}
-	}
-
-	doc.SetValueForKey("files", files)
-	return doc
 }
 
 // validateSetting validates the document of a setting. It accepts a document that has only a key, because the missing

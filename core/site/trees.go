@@ -2,10 +2,7 @@ package site
 
 import (
 	"cmp"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"path"
 	"slices"
@@ -19,93 +16,13 @@ import (
 // treePart is the list of a Field for an entry of an application's tree. Its item is the name of the tree.
 const treePart = "tree"
 
-// keyInclude is the key of model.Tree.Include.
-const keyInclude = "include"
-
-// treeNames returns the names of the trees that an object declares.
-func (o *Object) treeNames() []string {
+// TreeNames returns the names of the trees that an object declares.
+func (o *Object) TreeNames() []string {
 	if o.Type.Name != "application" {
 		return nil
 	}
 
-	return itemNames(o.Doc, "trees")
-}
-
-// trees reads the directory trees that an application deploys, from the trees/ subdirectory of its own directory. Each
-// tree is stored as a directory or an archive. A tree that the application's document does not declare is an error.
-func (r *reader) trees(o *Object, dir string) error {
-	dir = path.Join(dir, archive.TreesDir)
-	entries, err := r.list(dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-
-	names := o.treeNames()
-	for _, e := range entries {
-		treePath := path.Join(dir, e.Name())
-		i := slices.IndexFunc(names, func(name string) bool { return archive.FileName(name, "") == e.Name() })
-		if i < 0 && isForeign(e.Name()) {
-			continue
-		}
-
-		if i < 0 {
-			return r.errorf(treePath, "%s has no tree of this name: add it to \"trees\", or remove it", o.Title())
-		}
-
-		tree, err := r.readTree(o, names[i], treePath, e)
-		if err != nil {
-			return r.errorf(treePath, "%s", err)
-		}
-
-		for _, content := range tree.Contents {
-			r.bytes += int64(len(content))
-		}
-
-		r.entries += len(tree.Entries)
-		if r.entries > maxEntries || r.bytes > maxBytes {
-			return r.errorf(treePath, "the directory holds more than %d files or %d bytes", maxEntries, maxBytes)
-		}
-
-		r.tree.warnings = append(r.tree.warnings, PasswordWarnings(treePath, tree)...)
-		o.trees[names[i]] = tree
-	}
-
-	return nil
-}
-
-// readTree reads the application's tree with the given name from the directory or archive e, whose path is treePath.
-func (r *reader) readTree(o *Object, name, treePath string, e fs.DirEntry) (*filetree.Tree, error) {
-	if r.isCommit || !e.IsDir() {
-		return filetree.Read(r.root.FS(), treePath)
-	}
-
-	var app model.Application
-	_ = json.Unmarshal(model.ToJSON(o.Doc), &app) // validation reports mistakes later
-	return ReadWorkingCopy(r.dir, treePath, &app, name)
-}
-
-// includeIgnored sets "include" in an application's exported document to the paths that Git ignores in its trees, which
-// have been written below the directory site. The server's list would not be enough, because Git may have tracked such
-// files in the original site.
-func (o *Object) includeIgnored(site string, doc *ordered.Object) error {
-	for name, tree := range items(doc, "trees") {
-		l, err := listDirectory(site, path.Join(o.home, archive.TreesDir, archive.FileName(name, "")))
-		if err != nil {
-			return err
-		}
-
-		var include []string
-		tree.RemoveValueForKey(keyInclude)
-		for _, file := range l.paths {
-			if l.ignored[file] && !isCovered(file, include) {
-				include = append(include, file)
-				list, _ := tree.Get(keyInclude).([]any)
-				tree.SetValueForKey(keyInclude, append(list, file))
-			}
-		}
-	}
-
-	return nil
+	return ItemNames(o.Doc, "trees")
 }
 
 // withoutIncludes returns a copy of an application's trees for a comparison. "include" only says how to read a working
@@ -115,7 +32,7 @@ func withoutIncludes(trees []any) []any {
 	for i := range trees {
 		if tree, ok := trees[i].(*ordered.Object); ok {
 			tree = tree.Clone()
-			tree.RemoveValueForKey(keyInclude)
+			tree.RemoveValueForKey(KeyInclude)
 			trees[i] = tree
 		}
 	}

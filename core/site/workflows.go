@@ -9,8 +9,6 @@ import (
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 )
 
-func isWorkflow(t model.Type) bool { return t.Name == model.WorkflowType().Name }
-
 // allowShortSteps adds the short forms of steps to the shape of a workflow, such as "reboot" and "reboot: true".
 func allowShortSteps(s *yamldoc.Shape) {
 	s.Synonyms = map[string]string{"cron": "schedule", "selector": "hosts", "tasks": "steps"}
@@ -63,18 +61,6 @@ func (r *siteReader) checkWorkflow(top, n *yamldoc.Node) {
 			r.checkWorkflow(top, value)
 		}
 	}
-}
-
-// workflowsRun returns the names of the workflows that a workflow runs.
-func (o *Object) workflowsRun() (names []string) {
-	stages, _ := o.Doc.Get("stages").([]any)
-	for _, stage := range append([]any{o.Doc.Get("action")}, stages...) {
-		if name, ok := field(stage, "workflow").(string); ok {
-			names = append(names, name)
-		}
-	}
-
-	return names
 }
 
 // checkNamed reports if the site has no object of a type with a name.

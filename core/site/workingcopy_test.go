@@ -59,7 +59,7 @@ func uploaded(dir string) string {
 	}
 
 	var paths []string
-	for _, e := range tree.Objects[1].trees["project"].Entries {
+	for _, e := range tree.Objects[1].Trees["project"].Entries {
 		paths = append(paths, e.Path)
 	}
 

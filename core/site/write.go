@@ -15,14 +15,14 @@ import (
 )
 
 // eachContent calls f with the path of each of the named contents.
-func (o *Object) eachContent(names []string, f func(name string, content []byte) error) error {
+func eachContent(o *Object, names []string, f func(name string, content []byte) error) error {
 	for _, name := range names {
 		dir, last := path.Split(name)
 		if err := model.CheckName("file", last); err != nil {
 			return err
 		}
 
-		if err := f(path.Join(o.home, dir, archive.FileName(last, "")), o.Contents[name]); err != nil {
+		if err := f(path.Join(o.Path(), dir, archive.FileName(last, "")), o.Contents[name]); err != nil {
 			return err
 		}
 	}
@@ -31,13 +31,13 @@ func (o *Object) eachContent(names []string, f func(name string, content []byte)
 }
 
 // eachTree calls f with the path of each tree of an application.
-func (o *Object) eachTree(f func(name string, t *filetree.Tree) error) error {
-	for _, name := range slices.Sorted(maps.Keys(o.trees)) {
+func eachTree(o *Object, f func(name string, t *filetree.Tree) error) error {
+	for _, name := range slices.Sorted(maps.Keys(o.Trees)) {
 		if err := model.CheckName("tree", name); err != nil {
 			return err
 		}
 
-		if err := f(path.Join(o.home, archive.TreesDir, archive.FileName(name, "")), o.trees[name]); err != nil {
+		if err := f(path.Join(o.Path(), archive.TreesDir, archive.FileName(name, "")), o.Trees[name]); err != nil {
 			return err
 		}
 	}

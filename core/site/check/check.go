@@ -19,7 +19,7 @@ import (
 
 // Report is the result of Check. Its messages start with a file and a line, and are sorted by them.
 type Report struct {
-	Tree     *site.Tree // may be nil if there are mistakes
+	Tree     *site.Site // may be nil if there are mistakes
 	Mistakes []string   // what the server would refuse, or what would fail on hosts
 	Warnings []string   // what is probably not meant
 
@@ -55,7 +55,7 @@ func Check(ctx context.Context, dir string) (Report, error) {
 }
 
 // Warnings is like Check for a valid site, but renders nothing and returns only the warnings.
-func Warnings(ctx context.Context, tree *site.Tree) []string {
+func Warnings(ctx context.Context, tree *site.Site) []string {
 	c := newChecker(ctx, tree)
 	c.checkTexts()
 	return sortByPosition(c.warnings)

@@ -70,7 +70,7 @@ type setting struct {
 	unknownKey string // a key that it refers to, and that the site doesn't set
 }
 
-func newChecker(ctx context.Context, tree *site.Tree) *checker {
+func newChecker(ctx context.Context, tree *site.Site) *checker {
 	c := &checker{
 		ctx:   ctx,
 		rows:  state.NewStatic(),

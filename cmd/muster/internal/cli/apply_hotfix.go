@@ -122,8 +122,8 @@ func hotfixBase(s *session, c *comparison, env string) (string, error) {
 }
 
 // readHotfix returns the edit from a commit to the checkout, whose content is local.
-func readHotfix(s *session, local *site.Tree, checkout *site.Checkout, commit string) (site.Hotfix, error) {
-	hotfix := site.Hotfix{Edited: local}
+func readHotfix(s *session, local *site.Site, checkout *site.Checkout, commit string) (site.Hotfix, error) {
+	hotfix := site.Hotfix{Edited: local.Tree}
 	dir, err := os.MkdirTemp("", "muster-hotfix-")
 	if err != nil {
 		return hotfix, err
@@ -139,17 +139,22 @@ func readHotfix(s *session, local *site.Tree, checkout *site.Checkout, commit st
 	// A file with a secret is usually not in Git. Both versions are then compared without their secrets, apart from
 	// the files of Vault and SOPS, which are in Git and may be what the hotfix edits.
 	how := site.SiteOptions{Getenv: s.env, Vault: s.vault, SOPS: s.sops, IsCommit: true}
-	if hotfix.Base, err = site.ReadSite(extracted, how); err != nil {
+	base, err := site.ReadSite(extracted, how)
+	if err != nil {
 		how.Getenv = nil
-		if hotfix.Base, err = site.ReadSite(extracted, how); err != nil {
+		if base, err = site.ReadSite(extracted, how); err != nil {
 			return hotfix, usagef("the site cannot be read at commit %.7s, from which the hotfix starts: %v", commit, err)
 		}
 
-		if hotfix.Edited, err = site.ReadSite(local.Dir, site.SiteOptions{Vault: s.vault, SOPS: s.sops}); err != nil {
+		edited, err := site.ReadSite(local.Dir, site.SiteOptions{Vault: s.vault, SOPS: s.sops})
+		if err != nil {
 			return hotfix, usageError(err)
 		}
+
+		hotfix.Edited = edited.Tree
 	}
 
+	hotfix.Base = base.Tree
 	for _, tree := range []*site.Tree{hotfix.Base, hotfix.Edited} {
 		if tree.Organization != local.Organization {
 			tree.Rename(local.Organization)

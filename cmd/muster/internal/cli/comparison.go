@@ -61,7 +61,7 @@ func (s *session) siteDirectory() (string, error) {
 // readDirectory reads the site in dir, restricted to the paths in --only.
 //
 // The target organization is the one in --org, else the one that the directory names, else the default.
-func (s *session) readDirectory(dir string, secrets secretMode) (*site.Tree, error) {
+func (s *session) readDirectory(dir string, secrets secretMode) (*site.Site, error) {
 	tree, err := s.readSite(dir, secrets)
 	if err != nil {
 		return nil, err
@@ -98,7 +98,7 @@ func (s *session) readDirectory(dir string, secrets secretMode) (*site.Tree, err
 
 // comparison is a site with the server's plan for applying it.
 type comparison struct {
-	local    *site.Tree
+	local    *site.Site
 	checkout *site.Checkout
 	last     model.SiteApply // the site's last apply; zero if there is none
 	request  model.SiteRequest
@@ -164,7 +164,7 @@ func siteOptions(s *session) []client.Option {
 // requestPlan sets c.plan and c.refusal. It returns an error if the site could not even be compared.
 func (c *comparison) requestPlan(s *session) error {
 	if c.newOrganization {
-		c.plan = &model.Plan{Site: new(site.CompareWithNothing(c.local))}
+		c.plan = &model.Plan{Site: new(site.CompareWithNothing(c.local.Tree))}
 	} else if err := c.tryOnServer(s); err != nil {
 		return withOnlyHint(err)
 	}
@@ -236,7 +236,7 @@ func withOnlyHint(err error) error {
 }
 
 // checkOnly returns an error if a path in --only names nothing that the directory describes.
-func (s *session) checkOnly(tree *site.Tree) error {
+func (s *session) checkOnly(tree *site.Site) error {
 	for _, path := range s.list("only") {
 		part := tree.Only(path)
 		if len(part.Objects) == 0 && !part.HasCollection() {

@@ -62,13 +62,14 @@ func exportSite(s *session, dir, org string) error {
 		return err
 	}
 
+	files := &site.Export{Tree: tree}
 	if s.on("with-secrets") {
-		if err := tree.ExtractSecrets(); err != nil {
+		if err := files.ExtractSecrets(); err != nil {
 			return err
 		}
 	}
 
-	if err := tree.WriteSite(dir, org); err != nil {
+	if err := files.WriteSite(dir, org); err != nil {
 		return err
 	}
 
@@ -99,5 +100,5 @@ func exportSite(s *session, dir, org string) error {
 		return nil
 	}
 
-	return checkout.SetExported(tree.DeclaredIDs(exported))
+	return checkout.SetExported(tree.DeclaredIDs(exported.Tree))
 }

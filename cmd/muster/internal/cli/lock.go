@@ -12,7 +12,7 @@ import (
 
 // completeLock returns lock with an entry for each of the site's library applications that the server has a copy of.
 // Existing entries stay as they are.
-func completeLock(s *session, tree *site.Tree, lock site.Lock) (site.Lock, error) {
+func completeLock(s *session, tree *site.Site, lock site.Lock) (site.Lock, error) {
 	missing := slices.DeleteFunc(tree.LibraryApplications(), func(name string) bool { return lock[name].Digest != "" })
 	if len(missing) == 0 {
 		return lock, nil
@@ -31,7 +31,7 @@ func completeLock(s *session, tree *site.Tree, lock site.Lock) (site.Lock, error
 
 // addLockEntries records the versions of library applications that an apply has left on the server, unless the lock has
 // them already. The apply has succeeded, so a failure is only a warning.
-func addLockEntries(s *session, tree *site.Tree) {
+func addLockEntries(s *session, tree *site.Site) {
 	lock, err := completeLock(s, tree, tree.Lock)
 	if err == nil && len(lock) > len(tree.Lock) {
 		err = writeFiles(tree.Dir, map[string][]byte{site.LockFile: lock.Encode()})

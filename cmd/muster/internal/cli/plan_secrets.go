@@ -33,7 +33,7 @@ func (s *session) secretModeOfPlan() secretMode {
 
 // lacksSecretsPermission reports whether the server says that the caller may not compare a site's secrets. It leaves
 // errors to the comparison that follows.
-func (s *session) lacksSecretsPermission(tree *site.Tree) bool {
+func (s *session) lacksSecretsPermission(tree *site.Site) bool {
 	organization := tree.Encode(site.Contents{})[:1]
 	request := model.SiteRequest{Site: tree.Site, Objects: organization}
 	compared, err := s.cl.Direct().CompareSite(s.ctx, tree.Organization, request)

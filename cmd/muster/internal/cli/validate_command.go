@@ -97,7 +97,7 @@ func checkSite(s *session, isStrict bool) (check.Report, error) {
 
 // readSite reads a site, for comparing it with the server. It renders nothing, because the server does that for the
 // real hosts.
-func (s *session) readSite(dir string, secrets secretMode) (*site.Tree, error) {
+func (s *session) readSite(dir string, secrets secretMode) (*site.Site, error) {
 	how := site.SiteOptions{CacheDir: s.env("XDG_CACHE_HOME"), CheckTemplates: check.CheckTemplates}
 	if secrets == readSecrets {
 		s.vault = site.NewVault(s.ctx, dir, output.IsTerminal(s.cmd.InOrStdin()))
