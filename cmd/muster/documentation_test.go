@@ -16,8 +16,8 @@ import (
 
 	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/core/comodit/appformat"
-	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/core/site/check"
+	"github.com/muster-hq/muster/core/site/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/test/pages"
 )
@@ -130,7 +130,7 @@ func validateDocument(ctx context.Context, dir, text string) error {
 			text += "site: example\n"
 		}
 
-		if err := os.WriteFile(filepath.Join(dir, site.SiteFile), []byte(text), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, sitedir.SiteFile), []byte(text), 0o600); err != nil {
 			return err
 		}
 

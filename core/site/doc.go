@@ -1,8 +1,6 @@
-// Package site reads and writes sites, compares them with an organization, and applies the differences. A site is a
-// directory of YAML files, with muster.yaml at the top, that describes an organization.
+// Package site compares a site with an organization, applies the differences, and exports organizations. A site is a
+// directory of YAML files that describes an organization. This package knows it only as a Tree of objects, which
+// package sitedir reads and writes on the user's machine.
 //
 // Fields that only the server sets, such as uuid, version and state, are never compared.
-//
-// A directory may come from an untrusted source. Symbolic links are not followed, files must be regular and limited in
-// size, and all documents are checked before anything is sent.
 package site

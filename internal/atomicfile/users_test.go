@@ -26,7 +26,7 @@ func TestNoOtherCodeReplacesFiles(t *testing.T) {
 		"cmd/muster/internal/serve/backups.go",    // directories
 		"cmd/muster/internal/serve/clusterapi.go", // directories
 		"cmd/muster/internal/serve/node.go",       // directories
-		"core/site/gitsource.go",                  // directories
+		"core/site/sitedir/gitsource.go",          // directories
 		"internal/atomicfile/atomicfile.go",
 	}
 

@@ -188,6 +188,7 @@ func coreLayers() [][]string {
 		{"workflow", "outcome"},
 		{"comodit"},
 		{"site"},
+		{"sitedir"},
 		{"check", "coretest"},
 	}
 }
@@ -220,6 +221,20 @@ func TestAgentHasNoDatabase(t *testing.T) {
 	if deps := dependencies(t)["cmd/muster-agent"]; !slices.Contains(deps, "fsm/state") ||
 		slices.Contains(deps, "fsm/state/disk") {
 		t.Errorf("the agent depends on %v", deps)
+	}
+}
+
+// Reading a site runs the programs that its files ask for, which must never happen on behalf of a request.
+func TestAPICannotReadASitesDirectory(t *testing.T) {
+	all := dependencies(t)
+	if !slices.Contains(all["cmd/muster/internal/cli"], "core/site/sitedir") {
+		t.Fatal("the command line does not depend on core/site/sitedir: has the package moved?")
+	}
+
+	for p, deps := range all {
+		if under(p, "api") && slices.Contains(deps, "core/site/sitedir") {
+			t.Errorf("%s depends on core/site/sitedir, which runs Git, SOPS and Ansible Vault on the user's machine", p)
+		}
 	}
 }
 
@@ -257,7 +272,7 @@ func TestRulesCreateNoContextsOrBudgetsOfTheirOwn(t *testing.T) {
 		}
 
 		// Only the command line fetches from Git and checks a directory.
-		if under(filepath.ToSlash(path), "../../core/site/gitsource.go", "../../core/site/check") {
+		if under(filepath.ToSlash(path), "../../core/site/sitedir/gitsource.go", "../../core/site/check") {
 			return nil
 		}
 

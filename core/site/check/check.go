@@ -11,7 +11,7 @@ import (
 	"strconv"
 
 	"github.com/muster-hq/muster/core/change/plan"
-	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/fsm/state"
@@ -19,9 +19,9 @@ import (
 
 // Report is the result of Check. Its messages start with a file and a line, and are sorted by them.
 type Report struct {
-	Tree     *site.Site // may be nil if there are mistakes
-	Mistakes []string   // what the server would refuse, or what would fail on hosts
-	Warnings []string   // what is probably not meant
+	Tree     *sitedir.Site // may be nil if there are mistakes
+	Mistakes []string      // what the server would refuse, or what would fail on hosts
+	Warnings []string      // what is probably not meant
 
 	checker *checker
 }
@@ -29,7 +29,7 @@ type Report struct {
 // Check reads the site in dir without its secrets, and returns everything that is wrong with it. It returns an error
 // only if the site can't be read, or if ctx ends.
 func Check(ctx context.Context, dir string) (Report, error) {
-	tree, err := site.ReadSitePartly(dir, site.SiteOptions{})
+	tree, err := sitedir.ReadSitePartly(dir, sitedir.SiteOptions{})
 	report := Report{Tree: tree}
 	if invalid, ok := errors.AsType[*model.Error](err); ok {
 		report.Mistakes = invalid.Messages
@@ -55,7 +55,7 @@ func Check(ctx context.Context, dir string) (Report, error) {
 }
 
 // Warnings is like Check for a valid site, but renders nothing and returns only the warnings.
-func Warnings(ctx context.Context, tree *site.Site) []string {
+func Warnings(ctx context.Context, tree *sitedir.Site) []string {
 	c := newChecker(ctx, tree)
 	c.checkTexts()
 	return sortByPosition(c.warnings)

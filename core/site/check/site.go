@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/fsm/state"
@@ -28,7 +29,7 @@ type checker struct {
 	roles        []*role
 	hosts        []*host
 	applications []*application
-	others       []site.Declaration // workflows, platforms and so on
+	others       []sitedir.Declaration // workflows, platforms and so on
 
 	settings []*setting
 	byKey    map[string][]*setting
@@ -36,14 +37,14 @@ type checker struct {
 }
 
 type application struct {
-	site.Declaration
+	sitedir.Declaration
 	row       *model.ApplicationRow // nil if the application can't be decoded
 	keys      []string              // of its parameters
 	templates []*template
 }
 
 type role struct {
-	site.Declaration
+	sitedir.Declaration
 	row          *model.RoleRow
 	selector     selector.Node // nil if it is invalid
 	applications []string
@@ -52,7 +53,7 @@ type role struct {
 
 // host is a host that the site declares.
 type host struct {
-	site.Declaration
+	sitedir.Declaration
 	row           *model.HostRow
 	environment   *model.EnvironmentRow
 	settings      []*setting
@@ -62,7 +63,7 @@ type host struct {
 
 type setting struct {
 	model.Setting
-	owner site.Declaration
+	owner sitedir.Declaration
 	node  *yamldoc.Node
 	row   *model.SettingRow // with a stand-in for a value that only the server knows
 	doubt doubt
@@ -70,7 +71,7 @@ type setting struct {
 	unknownKey string // a key that it refers to, and that the site doesn't set
 }
 
-func newChecker(ctx context.Context, tree *site.Site) *checker {
+func newChecker(ctx context.Context, tree *sitedir.Site) *checker {
 	c := &checker{
 		ctx:   ctx,
 		rows:  state.NewStatic(),
@@ -116,7 +117,7 @@ func (c *checker) newOwner(level model.Level) model.Owner {
 }
 
 // decodeField returns a field of an object's document, or the zero value if it is invalid, which ReadSite has reported.
-func decodeField[T any](d site.Declaration, key string) (value T) {
+func decodeField[T any](d sitedir.Declaration, key string) (value T) {
 	_ = json.Unmarshal(model.ToJSON(d.Doc.Get(key)), &value)
 	return value
 }
@@ -128,7 +129,7 @@ func (c *checker) addEnvironment(name string) *model.EnvironmentRow {
 	return row
 }
 
-func (c *checker) addRole(d site.Declaration) {
+func (c *checker) addRole(d sitedir.Declaration) {
 	r := &role{Declaration: d, applications: decodeField[[]string](d, "applications")}
 	r.row = &model.RoleRow{
 		Object:   model.NewObject(c.org.ID, c.org.ID, d.Name),
@@ -146,7 +147,7 @@ func (c *checker) addRole(d site.Declaration) {
 	c.roles = append(c.roles, r)
 }
 
-func (c *checker) addHost(d site.Declaration, environment *model.EnvironmentRow) *host {
+func (c *checker) addHost(d sitedir.Declaration, environment *model.EnvironmentRow) *host {
 	h := &host{Declaration: d, environment: environment, byApplication: map[string][]*setting{}}
 	h.row = &model.HostRow{
 		Object: model.NewObject(c.org.ID, environment.ID, d.Name),
@@ -159,7 +160,7 @@ func (c *checker) addHost(d site.Declaration, environment *model.EnvironmentRow)
 	return h
 }
 
-func (c *checker) addApplication(d site.Declaration) {
+func (c *checker) addApplication(d sitedir.Declaration) {
 	app := &application{Declaration: d, keys: appyaml.Keys(d.Node)}
 	c.applications = append(c.applications, app)
 	if d.IsBroken {
@@ -212,7 +213,7 @@ func (c *checker) application(name string) *application {
 	return nil
 }
 
-func (c *checker) addSettings(d site.Declaration, owner model.Owner) []*setting {
+func (c *checker) addSettings(d sitedir.Declaration, owner model.Owner) []*setting {
 	var added []*setting
 	for _, doc := range decodeField[[]model.Setting](d, "settings") {
 		s := &setting{

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/inventory"
-	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/freemarker"
@@ -38,7 +38,7 @@ type template struct {
 
 func isBuiltIn(name string) bool { return name == plan.FactsVariable || name == plan.HostVariable }
 
-func isForMachines(d site.Declaration) bool { return strings.HasPrefix(d.Type.Name, "platform") }
+func isForMachines(d sitedir.Declaration) bool { return strings.HasPrefix(d.Type.Name, "platform") }
 
 // checkTexts parses all templates, and runs the checks that need no values.
 func (c *checker) checkTexts() {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
-	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -157,7 +157,7 @@ func applySite(s *session, c *comparison) error {
 }
 
 // rememberApply records in a site's directory that it includes an apply. A commit needs no such record.
-func rememberApply(s *session, checkout *site.Checkout, id string) {
+func rememberApply(s *session, checkout *sitedir.Checkout, id string) {
 	if checkout.IsCommitted() || s.on("dry-run") {
 		return
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -122,7 +123,7 @@ func hotfixBase(s *session, c *comparison, env string) (string, error) {
 }
 
 // readHotfix returns the edit from a commit to the checkout, whose content is local.
-func readHotfix(s *session, local *site.Site, checkout *site.Checkout, commit string) (site.Hotfix, error) {
+func readHotfix(s *session, local *sitedir.Site, checkout *sitedir.Checkout, commit string) (site.Hotfix, error) {
 	hotfix := site.Hotfix{Edited: local.Tree}
 	dir, err := os.MkdirTemp("", "muster-hotfix-")
 	if err != nil {
@@ -138,15 +139,15 @@ func readHotfix(s *session, local *site.Site, checkout *site.Checkout, commit st
 
 	// A file with a secret is usually not in Git. Both versions are then compared without their secrets, apart from
 	// the files of Vault and SOPS, which are in Git and may be what the hotfix edits.
-	how := site.SiteOptions{Getenv: s.env, Vault: s.vault, SOPS: s.sops, IsCommit: true}
-	base, err := site.ReadSite(extracted, how)
+	how := sitedir.SiteOptions{Getenv: s.env, Vault: s.vault, SOPS: s.sops, IsCommit: true}
+	base, err := sitedir.ReadSite(extracted, how)
 	if err != nil {
 		how.Getenv = nil
-		if base, err = site.ReadSite(extracted, how); err != nil {
+		if base, err = sitedir.ReadSite(extracted, how); err != nil {
 			return hotfix, usagef("the site cannot be read at commit %.7s, from which the hotfix starts: %v", commit, err)
 		}
 
-		edited, err := site.ReadSite(local.Dir, site.SiteOptions{Vault: s.vault, SOPS: s.sops})
+		edited, err := sitedir.ReadSite(local.Dir, sitedir.SiteOptions{Vault: s.vault, SOPS: s.sops})
 		if err != nil {
 			return hotfix, usageError(err)
 		}

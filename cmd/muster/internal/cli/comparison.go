@@ -19,6 +19,7 @@ import (
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/core/site/check"
+	"github.com/muster-hq/muster/core/site/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -36,11 +37,11 @@ func siteFlags(f *pflag.FlagSet) {
 // siteDirectory returns the directory of the site in the argument, or else the current directory.
 func (s *session) siteDirectory() (string, error) {
 	dir := cmp.Or(strings.Join(s.args, ""), ".")
-	if filepath.Base(dir) == site.SiteFile {
+	if filepath.Base(dir) == sitedir.SiteFile {
 		dir = filepath.Dir(dir)
 	}
 
-	if site.IsSite(dir) {
+	if sitedir.IsSite(dir) {
 		return dir, nil
 	}
 
@@ -51,17 +52,17 @@ func (s *session) siteDirectory() (string, error) {
 
 	if info, err := os.Stat(dir); err == nil && !info.IsDir() {
 		return "", usagef("%s is a file, but a site is a directory with a %s: specify the directory; for a single "+
-			"application, use muster app create -f %[1]s or muster app edit -f %[1]s", dir, site.SiteFile)
+			"application, use muster app create -f %[1]s or muster app edit -f %[1]s", dir, sitedir.SiteFile)
 	}
 
 	return "", usagef("%s is not a site, because it has no %s: specify the directory of a site, or create one with "+
-		"muster init", dir, site.SiteFile)
+		"muster init", dir, sitedir.SiteFile)
 }
 
 // readDirectory reads the site in dir, restricted to the paths in --only.
 //
 // The target organization is the one in --org, else the one that the directory names, else the default.
-func (s *session) readDirectory(dir string, secrets secretMode) (*site.Site, error) {
+func (s *session) readDirectory(dir string, secrets secretMode) (*sitedir.Site, error) {
 	tree, err := s.readSite(dir, secrets)
 	if err != nil {
 		return nil, err
@@ -98,8 +99,8 @@ func (s *session) readDirectory(dir string, secrets secretMode) (*site.Site, err
 
 // comparison is a site with the server's plan for applying it.
 type comparison struct {
-	local    *site.Site
-	checkout *site.Checkout
+	local    *sitedir.Site
+	checkout *sitedir.Checkout
 	last     model.SiteApply // the site's last apply; zero if there is none
 	request  model.SiteRequest
 	contents site.Contents
@@ -117,7 +118,7 @@ func newComparison(s *session, dir string, secrets secretMode) (c *comparison, e
 		return nil, err
 	}
 
-	if c.checkout, err = site.OpenCheckout(s.ctx, dir); err != nil {
+	if c.checkout, err = sitedir.OpenCheckout(s.ctx, dir); err != nil {
 		return nil, err
 	}
 
@@ -236,7 +237,7 @@ func withOnlyHint(err error) error {
 }
 
 // checkOnly returns an error if a path in --only names nothing that the directory describes.
-func (s *session) checkOnly(tree *site.Site) error {
+func (s *session) checkOnly(tree *sitedir.Site) error {
 	for _, path := range s.list("only") {
 		part := tree.Only(path)
 		if len(part.Objects) == 0 && !part.HasCollection() {

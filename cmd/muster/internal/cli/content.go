@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/sitedir"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 )
 
@@ -119,7 +119,7 @@ func uploadTree(s *session, op client.Op, path string) error {
 		return err
 	}
 
-	s.noteWarnings(site.PasswordWarnings(path, tree))
+	s.noteWarnings(sitedir.PasswordWarnings(path, tree))
 	archive, err := tree.Pack()
 	if err != nil {
 		return err
@@ -145,7 +145,7 @@ func readTree(s *session, op client.Op, path string) (*filetree.Tree, error) {
 		return nil, err
 	}
 
-	tree, err := site.ReadWorkingCopy(path, ".", &app, op.Params["tree"])
+	tree, err := sitedir.ReadWorkingCopy(path, ".", &app, op.Params["tree"])
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}

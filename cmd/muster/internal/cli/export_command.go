@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -62,7 +63,7 @@ func exportSite(s *session, dir, org string) error {
 		return err
 	}
 
-	files := &site.Export{Tree: tree}
+	files := &sitedir.Export{Tree: tree}
 	if s.on("with-secrets") {
 		if err := files.ExtractSecrets(); err != nil {
 			return err
@@ -79,10 +80,10 @@ func exportSite(s *session, dir, org string) error {
 	}
 
 	if s.on("with-secrets") {
-		s.note("Any secrets are in %s, unencrypted. Git ignores that directory.", filepath.Join(dir, site.SecretsDir))
+		s.note("Any secrets are in %s, unencrypted. Git ignores that directory.", filepath.Join(dir, sitedir.SecretsDir))
 	}
 
-	checkout, err := site.OpenCheckout(s.ctx, dir)
+	checkout, err := sitedir.OpenCheckout(s.ctx, dir)
 	if err != nil {
 		return err
 	}
@@ -94,7 +95,7 @@ func exportSite(s *session, dir, org string) error {
 	}
 
 	// Read the site back, because an export omits some hosts and secrets, and those must never be deleted.
-	exported, err := site.ReadSite(dir, site.SiteOptions{})
+	exported, err := sitedir.ReadSite(dir, sitedir.SiteOptions{})
 	if err != nil {
 		s.note("warning: the exported site needs corrections: %s", output.OneLine(err.Error()))
 		return nil

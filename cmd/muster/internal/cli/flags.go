@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
-	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/sitedir"
 )
 
 // watchedValue records how a flag is used, so that no value is dropped silently.
@@ -135,7 +135,7 @@ func (s *session) checkFlag(f *pflag.Flag, v *watchedValue) error {
 // looksLikeAnsibleCheck reports whether the value of --check is really the next flag or a site. In Ansible, that flag
 // has no value and means a dry run, so the user would not expect anything to change.
 func looksLikeAnsibleCheck(value string) bool {
-	return strings.HasPrefix(value, "-") || site.IsSite(value)
+	return strings.HasPrefix(value, "-") || sitedir.IsSite(value)
 }
 
 // peek returns a flag's value like text, but does not mark the flag as used, so noteUnusedFlags may still warn about

@@ -11,7 +11,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
-	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -88,7 +88,7 @@ files:
 func initSite(s *session) error {
 	// The directory is the optional argument, or else the current one.
 	dir := cmp.Or(append(s.args, ".")...)
-	if site.IsSite(dir) {
+	if sitedir.IsSite(dir) {
 		if err := writeSchemas(dir); err != nil {
 			return err
 		}
@@ -116,7 +116,7 @@ func initSite(s *session) error {
 	}
 
 	files := map[string][]byte{
-		site.SiteFile:            fmt.Appendf(nil, siteTemplate, model.ToJSON(name), model.ToJSON(org)),
+		sitedir.SiteFile:         fmt.Appendf(nil, siteTemplate, model.ToJSON(name), model.ToJSON(org)),
 		"applications/motd.yaml": []byte(applicationTemplate),
 	}
 
@@ -137,7 +137,7 @@ func initSite(s *session) error {
 
 	s.note("%s",
 		output.OneLine(fmt.Sprintf("Created the site %q for organization %s. Edit %s, and then run: muster plan %s",
-			name, org, filepath.Join(dir, site.SiteFile), dir)))
+			name, org, filepath.Join(dir, sitedir.SiteFile), dir)))
 	return nil
 }
 
@@ -145,7 +145,7 @@ func initSite(s *session) error {
 func writeSchemas(dir string) (err error) {
 	files := map[string][]byte{".schema/.gitignore": []byte("*\n")}
 	for _, kind := range []string{"site", "application"} {
-		if files[".schema/"+kind+".json"], err = site.Schema(kind); err != nil {
+		if files[".schema/"+kind+".json"], err = sitedir.Schema(kind); err != nil {
 			return err
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
-	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/library"
 )
@@ -191,7 +191,7 @@ func writeCopy(s *session, op client.Op, format string) error {
 // instead.
 func updateFromLibrary(s *session, op client.Op) error {
 	org := op.Params["org"]
-	if site.IsSite(".") {
+	if sitedir.IsSite(".") {
 		return upgradeLock(s, org, s.args[0])
 	}
 

@@ -6,13 +6,14 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/library"
 )
 
 // completeLock returns lock with an entry for each of the site's library applications that the server has a copy of.
 // Existing entries stay as they are.
-func completeLock(s *session, tree *site.Site, lock site.Lock) (site.Lock, error) {
+func completeLock(s *session, tree *sitedir.Site, lock sitedir.Lock) (sitedir.Lock, error) {
 	missing := slices.DeleteFunc(tree.LibraryApplications(), func(name string) bool { return lock[name].Digest != "" })
 	if len(missing) == 0 {
 		return lock, nil
@@ -31,7 +32,7 @@ func completeLock(s *session, tree *site.Site, lock site.Lock) (site.Lock, error
 
 // addLockEntries records the versions of library applications that an apply has left on the server, unless the lock has
 // them already. The apply has succeeded, so a failure is only a warning.
-func addLockEntries(s *session, tree *site.Site) {
+func addLockEntries(s *session, tree *sitedir.Site) {
 	lock, err := completeLock(s, tree, tree.Lock)
 	if err == nil && len(lock) > len(tree.Lock) {
 		err = writeFiles(tree.Dir, map[string][]byte{site.LockFile: lock.Encode()})

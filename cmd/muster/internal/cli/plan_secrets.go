@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -33,7 +34,7 @@ func (s *session) secretModeOfPlan() secretMode {
 
 // lacksSecretsPermission reports whether the server says that the caller may not compare a site's secrets. It leaves
 // errors to the comparison that follows.
-func (s *session) lacksSecretsPermission(tree *site.Site) bool {
+func (s *session) lacksSecretsPermission(tree *sitedir.Site) bool {
 	organization := tree.Encode(site.Contents{})[:1]
 	request := model.SiteRequest{Site: tree.Site, Objects: organization}
 	compared, err := s.cl.Direct().CompareSite(s.ctx, tree.Organization, request)

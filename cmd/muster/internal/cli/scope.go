@@ -10,7 +10,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/slicesx"
 )
@@ -32,7 +32,7 @@ func (s *session) configuredOrganization(dir string) (string, error) {
 
 // organizationOfSite returns the organization that the site in dir names, or "" if dir is not a site.
 func organizationOfSite(dir string) (string, error) {
-	path := filepath.Join(dir, site.SiteFile)
+	path := filepath.Join(dir, sitedir.SiteFile)
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return "", nil //nolint:nilerr // most directories are not sites
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/appyaml"
-	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -44,8 +44,8 @@ type session struct {
 	application *appyaml.Application // the application that the command has read from text, or nil
 
 	// These have decrypted the files of the site that the command has read, or are nil.
-	vault *site.Vault
-	sops  *site.SOPS
+	vault *sitedir.Vault
+	sops  *sitedir.SOPS
 
 	unrefreshed []string  // names of the hosts that have not refreshed their package index for a patch
 	cvePatch    *cvePatch // nil unless the command patches one vulnerability

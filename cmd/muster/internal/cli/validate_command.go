@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
-	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/core/site/check"
+	"github.com/muster-hq/muster/core/site/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -46,7 +46,7 @@ func validateSite(s *session) error {
 			return usagef("--schema does not check a directory: omit --schema or the directory")
 		}
 
-		schema, err := site.Schema(of)
+		schema, err := sitedir.Schema(of)
 		if err != nil {
 			return usageError(err)
 		}
@@ -97,17 +97,17 @@ func checkSite(s *session, isStrict bool) (check.Report, error) {
 
 // readSite reads a site, for comparing it with the server. It renders nothing, because the server does that for the
 // real hosts.
-func (s *session) readSite(dir string, secrets secretMode) (*site.Site, error) {
-	how := site.SiteOptions{CacheDir: s.env("XDG_CACHE_HOME"), CheckTemplates: check.CheckTemplates}
+func (s *session) readSite(dir string, secrets secretMode) (*sitedir.Site, error) {
+	how := sitedir.SiteOptions{CacheDir: s.env("XDG_CACHE_HOME"), CheckTemplates: check.CheckTemplates}
 	if secrets == readSecrets {
-		s.vault = site.NewVault(s.ctx, dir, output.IsTerminal(s.cmd.InOrStdin()))
-		s.sops = site.NewSOPS(s.ctx)
+		s.vault = sitedir.NewVault(s.ctx, dir, output.IsTerminal(s.cmd.InOrStdin()))
+		s.sops = sitedir.NewSOPS(s.ctx)
 		how.Getenv = s.env
 		how.Vault = s.vault
 		how.SOPS = s.sops
 	}
 
-	tree, err := site.ReadSite(dir, how)
+	tree, err := sitedir.ReadSite(dir, how)
 	if all, ok := errors.AsType[*model.Error](err); ok && len(all.Messages) > 1 {
 		return nil, listMistakes(s, all.Messages)
 	}

@@ -1,8 +1,0 @@
-//go:build !unix
-
-package site
-
-import "syscall"
-
-// withoutTerminal returns no attributes, because Ansible doesn't run on this system.
-func withoutTerminal() *syscall.SysProcAttr { return nil }
