@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/core/change/gate"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/change/rollout"
-	"github.com/muster-hq/muster/core/change/sites"
+	"github.com/muster-hq/muster/core/change/siterecord"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
@@ -100,7 +100,7 @@ func decodeSite(c *call) (model.SiteRequest, error) { return model.Decode[model.
 // applySite compares a site with the organization, and writes the differences in one transaction, with one rollout. The
 // response is the site's record.
 func applySite(c *call, tx *state.Tx, at scope, doc model.SiteRequest) (any, error) {
-	if err := sites.CheckRequest(tx, at.org.ID, doc); err != nil {
+	if err := siterecord.CheckRequest(tx, at.org.ID, doc); err != nil {
 		return nil, err
 	}
 
@@ -148,7 +148,7 @@ func writeSite(c *call, tx *state.Tx, at scope, doc model.SiteRequest, hasEdits 
 		return err
 	}
 
-	return sites.CheckDestructions(tx)
+	return siterecord.CheckDestructions(tx)
 }
 
 func writeHotfix(c *call, tx *state.Tx, at scope, doc model.SiteRequest, write func() error) error {
@@ -343,7 +343,7 @@ func withSiteWarnings(write writeFunc) writeFunc {
 // host's rows only in its turn, so it is tried here.
 func warnOfSiteAction(c *call, tx *state.Tx, at scope, action model.HostAction, hosts []*model.HostRow) {
 	// A site can declare a host's settings and applications only together with the host.
-	owned := sites.OwnedHosts(tx.Before(), at.org.ID, hosts)
+	owned := siterecord.OwnedHosts(tx.Before(), at.org.ID, hosts)
 	if len(owned) == 0 {
 		return
 	}
@@ -353,8 +353,8 @@ func warnOfSiteAction(c *call, tx *state.Tx, at scope, action model.HostAction, 
 	})
 }
 
-// warnOfOwnedEdits adds the result of sites.EditWarnings to the response and to the plan of a dry run.
+// warnOfOwnedEdits adds the result of siterecord.EditWarnings to the response and to the plan of a dry run.
 func warnOfOwnedEdits(c *call, tx *state.Tx, at scope, isTarget func(model.Owner) bool) {
-	c.siteWarnings = sites.EditWarnings(tx, at.org.ID, isTarget)
+	c.siteWarnings = siterecord.EditWarnings(tx, at.org.ID, isTarget)
 	c.addWarnings(c.siteWarnings)
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/core/change/sites"
+	"github.com/muster-hq/muster/core/change/siterecord"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
@@ -27,7 +27,7 @@ type Comparison struct {
 	included    []string             // IDs of the compared objects, machines and settings
 	unclaimed   map[string]string    // paths of what the site declares and the caller may not make it own, by ID
 	dependents  map[string]bool      // whether the caller may deploy to all dependents of an environment, by its ID
-	next        sites.Ownership
+	next        siterecord.Ownership
 }
 
 // Compare compares a site with the organization. It returns an Invalid or TooLarge error for a bad request, and a

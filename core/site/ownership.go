@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/revision"
-	"github.com/muster-hq/muster/core/change/sites"
+	"github.com/muster-hq/muster/core/change/siterecord"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
@@ -26,7 +26,7 @@ func readOwners(r state.Reader, orgID string, req model.SiteRequest) owners {
 	all := owners{foreign: set{}}
 	for _, row := range state.List[model.SiteRow](r, model.ObjectsOf(orgID)) {
 		if row.Name == req.Site {
-			all.record = sites.Current(r, row)
+			all.record = siterecord.Current(r, row)
 		} else {
 			maps.Copy(all.foreign, newSet(row.Objects))
 		}
@@ -235,7 +235,7 @@ func (t *Tree) ids() (ids []string) {
 // for a hotfix, which the site's next apply need not include, or if nothing has changed.
 func (c *Comparison) Record(tx *state.Tx) (model.Site, error) {
 	if !c.result.HasWrites || c.request.Hotfix != "" {
-		return sites.Get(tx, c.org.Row.ID, c.request.Site), nil
+		return siterecord.Get(tx, c.org.Row.ID, c.request.Site), nil
 	}
 
 	for _, d := range c.differences {
@@ -252,7 +252,7 @@ func (c *Comparison) Record(tx *state.Tx) (model.Site, error) {
 		}
 	}
 
-	return sites.Record(tx, c.org.Row.ID, c.request, c.next)
+	return siterecord.Record(tx, c.org.Row.ID, c.request, c.next)
 }
 
 // Owns returns a function that reports whether the site owns the object or setting with an ID, and the request's Only

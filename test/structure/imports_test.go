@@ -174,7 +174,7 @@ func TestImportTable(t *testing.T) {
 func coreLayers() [][]string {
 	return [][]string{
 		{"lookup", "appformat"},
-		{"appyaml", "revision", "notify", "sites", "usage"},
+		{"appyaml", "revision", "notify", "siterecord", "usage"},
 		{"resolve"},
 		{"plan", "account", "auditexport", "inventory"},
 		{"agents", "advisory"},

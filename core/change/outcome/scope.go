@@ -7,7 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/change/rollout"
-	"github.com/muster-hq/muster/core/change/sites"
+	"github.com/muster-hq/muster/core/change/siterecord"
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -138,7 +138,7 @@ func (j *judge) answersFor(h *host, appID string) bool {
 // assigned returns the IDs of the applications that the scope's site assigns to a host, or that any site does if the
 // scope has none.
 func (j *judge) assigned(h *host) []string {
-	return sites.Assigned(j.State, h.Row.ID, func(id string) bool { return j.owns(h, id) })
+	return siterecord.Assigned(j.State, h.Row.ID, func(id string) bool { return j.owns(h, id) })
 }
 
 // owns reports whether the selected part of the scope's site, or any site if the scope has none, owns an object that

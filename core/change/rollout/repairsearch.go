@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
-	"github.com/muster-hq/muster/core/change/sites"
+	"github.com/muster-hq/muster/core/change/siterecord"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
@@ -107,11 +107,11 @@ func (p *Repairs) applicationsOn(hostID string) []string {
 
 	view := revision.ViewOf(p.State, hostID)
 	if p.Site != "" {
-		return sites.Assigned(view, hostID, p.Owns)
+		return siterecord.Assigned(view, hostID, p.Owns)
 	}
 
 	isDeclared := func(id string) bool { return lookup.SiteOf(p.State, p.OrgID, id) != "" }
-	return model.Union(lookup.Membership(view, hostID).AppIDs, sites.Assigned(view, hostID, isDeclared))
+	return model.Union(lookup.Membership(view, hostID).AppIDs, siterecord.Assigned(view, hostID, isDeclared))
 }
 
 // admit adds a repair to the plan, and reports whether the request does it. since is when the trouble began.

@@ -1,6 +1,6 @@
-// Package sites records what each site owns and which version of it was applied last. A site is a directory of YAML
-// files, which core/site compares and applies. This package changes no desired state.
-package sites
+// Package siterecord records what each site owns and which version of it was applied last. A site is a directory of
+// YAML files, which core/site compares and applies. This package changes no desired state.
+package siterecord
 
 import (
 	"cmp"
