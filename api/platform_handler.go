@@ -4,13 +4,13 @@ import (
 	"context"
 	"maps"
 
-	"github.com/muster-hq/muster/api/answerfiles"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/library/answerfiles"
 )
 
 // namedTemplated returns the application, platform or distribution that the path names, by the route's level.

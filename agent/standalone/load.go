@@ -12,8 +12,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/core/appyaml"
+	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/comodit/appformat"

@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/risky"
-	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"

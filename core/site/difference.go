@@ -13,8 +13,8 @@ import (
 
 	"github.com/aymanbagabas/go-udiff"
 
-	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/ordered"

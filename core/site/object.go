@@ -8,7 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"

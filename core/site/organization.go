@@ -7,8 +7,8 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/selector"
 )

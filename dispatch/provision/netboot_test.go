@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/muster-hq/muster/api/answerfiles"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/enrollment"
@@ -25,6 +24,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/library/answerfiles"
 )
 
 const rackMAC = "52:54:00:00:00:0a"

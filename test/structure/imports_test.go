@@ -75,17 +75,17 @@ func rules() []rule {
 		{[]string{"core/change/plan", "core/change/resolve"}, nil, []string{
 			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "internal/freemarker",
 		}, "planning is pure"},
-		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{
+		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth"}, []string{
 			"fsm/model", "fsm/state", "core", "internal/freemarker", "library", "docs/reference",
 		}, apart},
-		{[]string{"api/archive"}, nil, []string{"fsm/model", "fsm/model/ordered"},
+		{[]string{"core/archive"}, nil, []string{"fsm/model", "fsm/model/ordered"},
 			"the command line and the agent read the same directories"},
 		{[]string{"api/spec"}, nil, []string{"fsm/model", "fsm/model/ordered"}, "shapes on the wire"},
 		{[]string{"api/auth"}, nil, []string{
 			"fsm/model", "api/spec", "internal/limits", "fsm/model/ordered",
 		}, "permission rules are pure"},
 		{[]string{"api/client"}, nil, []string{
-			"fsm/model", "api/spec", "api/archive", "api/answerfiles", "fsm/model/ordered", "library",
+			"fsm/model", "api/spec", "fsm/model/ordered",
 		}, "the client carries no server code"},
 		{[]string{"cluster"}, nil, []string{"fsm"}, apart},
 		{[]string{"cluster/storage"}, nil, nil, "what raft stores has no meaning to its storage"},
@@ -104,7 +104,7 @@ func rules() []rule {
 		{[]string{"drivers/simulate"}, nil, []string{"drivers", "fsm/model", "agent", "dispatch/wire", "dispatch/bus"},
 			"a simulated machine is an agent"},
 		{[]string{"agent/standalone", "cmd/muster-agent"}, nil, []string{
-			"agent", "dispatch/wire", "dispatch/bus", "api/archive", "fsm/model", "fsm/state",
+			"agent", "dispatch/wire", "dispatch/bus", "core/archive", "fsm/model", "fsm/state",
 			"core/lookup", "core/change/revision", "core/change/resolve",
 			"core/change/plan", "internal/jsonschema", "internal/freemarker", "internal/heap", "fsm/model/ordered",
 		}, "without an orchestrator the agent plans, but has no API, cluster or rules of writes"},
@@ -113,11 +113,10 @@ func rules() []rule {
 		{[]string{"agent"}, []string{"agent/agenttest", "agent/plugin", "agent/standalone"},
 			[]string{"dispatch/wire", "dispatch/bus"}, "the agent carries no server code"},
 		{[]string{"cmd/muster/internal/cli"}, nil, []string{
-			"api/archive", "api/client", "api/spec", "cluster", "fsm", "core", "internal/freemarker", "fsm/model/ordered", "library",
-			"api/answerfiles",
+			"api/client", "api/spec", "cluster", "fsm", "core", "internal/freemarker", "fsm/model/ordered", "library",
 		}, "client commands start no server"},
 		{[]string{"core/site"}, nil, []string{
-			"api/answerfiles", "api/archive", "api/spec", "fsm", "core", "internal/freemarker", "library",
+			"api/spec", "fsm", "core", "internal/freemarker", "library",
 		}, "a site consists of the API's documents, but knows neither its client nor its handlers"},
 		{[]string{"cmd/muster/internal/serve"}, nil, []string{
 			"api", "cluster", "deploy", "dispatch", "drivers", "agent", "fsm", "core", "internal", "library",
@@ -173,7 +172,7 @@ func TestImportTable(t *testing.T) {
 // coreLayers returns the names of the packages in core, from the lowest layer to the highest.
 func coreLayers() [][]string {
 	return [][]string{
-		{"lookup", "appformat"},
+		{"lookup", "appformat", "archive"},
 		{"appyaml", "revision", "notify", "siterecord", "usage"},
 		{"resolve"},
 		{"plan", "account", "auditexport", "inventory"},

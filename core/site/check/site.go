@@ -6,8 +6,8 @@ import (
 	"encoding/json"
 	"slices"
 
-	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/core/appyaml"
+	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/site"

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/core/appyaml"
+	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/core/site/sitedir"

@@ -8,9 +8,9 @@ import (
 	"path"
 	"slices"
 
-	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/appyaml"
+	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"

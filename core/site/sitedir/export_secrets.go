@@ -6,7 +6,7 @@ import (
 	"path"
 	"strings"
 
-	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"

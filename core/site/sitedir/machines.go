@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/muster-hq/muster/api/answerfiles"
-	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
+	"github.com/muster-hq/muster/library/answerfiles"
 )
 
 // Keys that only a site has.

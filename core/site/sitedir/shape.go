@@ -9,8 +9,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"

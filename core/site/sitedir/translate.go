@@ -13,8 +13,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/core/appyaml"
+	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"

@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/muster-hq/muster/api/answerfiles"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freemarker"
+	"github.com/muster-hq/muster/library/answerfiles"
 )
 
 func must(t *testing.T, err error) {
