@@ -61,9 +61,9 @@ func WireTypes() []reflect.Type {
 			add(t.Elem())
 		case t.Kind() == reflect.Struct && KindOf(t) == "object":
 			all = append(all, t)
-			for _, f := range fieldsOf(t) {
-				add(f.owner)
-				add(f.typ)
+			for _, f := range JSONFields(t) {
+				add(f.Owner)
+				add(f.Type)
 			}
 		}
 	}

@@ -28,18 +28,20 @@ func TypeKey(t reflect.Type) string {
 	return key
 }
 
-// field is a field of a JSON object.
-type field struct {
-	name, goName string
-	typ, owner   reflect.Type // owner is the struct that declares it, which may be embedded
-	tag          reflect.StructTag
-	optional     bool
+// JSONField is a field of a JSON object.
+type JSONField struct {
+	Name     string
+	GoName   string
+	Type     reflect.Type
+	Owner    reflect.Type // the struct that declares it, which may be embedded
+	Tag      reflect.StructTag
+	Optional bool // it is omitted when it is empty
 }
 
-// fieldsOf returns the fields of a struct and of its embedded structs. It omits the ones with the tag internal, which
+// JSONFields returns the fields of a struct and of its embedded structs. It omits the ones with the tag internal, which
 // are only stored.
-func fieldsOf(t reflect.Type) []field {
-	var all []field
+func JSONFields(t reflect.Type) []JSONField {
+	var all []JSONField
 	for f := range t.Fields() {
 		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 		switch {
@@ -49,9 +51,9 @@ func fieldsOf(t reflect.Type) []field {
 				inner = inner.Elem()
 			}
 
-			all = append(all, fieldsOf(inner)...)
+			all = append(all, JSONFields(inner)...)
 		case f.IsExported() && name != "-" && f.Tag.Get("internal") == "":
-			all = append(all, field{
+			all = append(all, JSONField{
 				cmp.Or(name, f.Name), f.Name, f.Type, t, f.Tag,
 				strings.Contains(options, "omitempty") || strings.Contains(options, "omitzero"),
 			})
@@ -61,12 +63,12 @@ func fieldsOf(t reflect.Type) []field {
 	return all
 }
 
-// readOnly reports whether the server sets the field, and ignores it in a body. The tag readonly says so, except for
+// ReadOnly reports whether the server sets the field, and ignores it in a body. The tag readonly says so, except for
 // the fields that all stored objects have.
-func (f field) readOnly() bool {
-	_, stored := f.owner.FieldByName("UUID")
-	return f.tag.Get("readonly") == "true" ||
-		(stored && (f.name == "uuid" || f.name == "version" || f.name == "organization"))
+func (f JSONField) ReadOnly() bool {
+	_, stored := f.Owner.FieldByName("UUID")
+	return f.Tag.Get("readonly") == "true" ||
+		(stored && (f.Name == "uuid" || f.Name == "version" || f.Name == "organization"))
 }
 
 // IgnoredField is a field of a request body that the server does not store.
@@ -82,11 +84,11 @@ func (r Row) IgnoredFields() (all []IgnoredField) {
 		return nil
 	}
 
-	for _, f := range fieldsOf(r.Body.Type) {
-		if remedy := f.tag.Get("createonly"); remedy != "" && r.IsUpdate() {
-			all = append(all, IgnoredField{f.name, remedy})
-		} else if f.tag.Get("readonly") == "true" {
-			all = append(all, IgnoredField{Name: f.name})
+	for _, f := range JSONFields(r.Body.Type) {
+		if remedy := f.Tag.Get("createonly"); remedy != "" && r.IsUpdate() {
+			all = append(all, IgnoredField{f.Name, remedy})
+		} else if f.Tag.Get("readonly") == "true" {
+			all = append(all, IgnoredField{Name: f.Name})
 		}
 	}
 
@@ -101,21 +103,21 @@ func (r Row) IsUpdate() bool {
 // EmptyFields returns the empty value of each field of a type that an update can empty.
 func EmptyFields(t reflect.Type) map[string]json.RawMessage {
 	all := map[string]json.RawMessage{}
-	for _, f := range fieldsOf(t) {
+	for _, f := range JSONFields(t) {
 		empty := map[string]string{
 			"string":  `""`,
 			"boolean": "false",
 			"integer": "0",
 			"array":   "[]",
 			"object":  "{}",
-		}[KindOf(f.typ)]
+		}[KindOf(f.Type)]
 
-		if f.typ.Kind() == reflect.Pointer {
+		if f.Type.Kind() == reflect.Pointer {
 			empty = "null"
 		}
 
-		if empty != "" && !f.readOnly() && f.tag.Get("createonly") == "" && f.name != "name" {
-			all[f.name] = json.RawMessage(empty)
+		if empty != "" && !f.ReadOnly() && f.Tag.Get("createonly") == "" && f.Name != "name" {
+			all[f.Name] = json.RawMessage(empty)
 		}
 	}
 
@@ -126,9 +128,9 @@ func EmptyFields(t reflect.Type) map[string]json.RawMessage {
 func OptionalFields() map[string]bool {
 	all := map[string]bool{}
 	for _, t := range WireTypes() {
-		for _, f := range fieldsOf(t) {
-			if f.typ == reflect.TypeFor[*bool]() || f.typ == reflect.TypeFor[*int]() {
-				all[f.name] = true
+		for _, f := range JSONFields(t) {
+			if f.Type == reflect.TypeFor[*bool]() || f.Type == reflect.TypeFor[*int]() {
+				all[f.Name] = true
 			}
 		}
 	}
@@ -150,18 +152,18 @@ var typeDescriptions = sync.OnceValue(func() (all map[string]TypeDescription) {
 
 // WritableFields returns the fields of a struct that the server does not set.
 func WritableFields(t reflect.Type) (all []Field) {
-	for _, f := range fieldsOf(t) {
-		if f.readOnly() && (f.name != "version" || f.typ.Kind() != reflect.String) {
+	for _, f := range JSONFields(t) {
+		if f.ReadOnly() && (f.Name != "version" || f.Type.Kind() != reflect.String) {
 			continue
 		}
 
 		out := Field{
-			Name:   f.name,
-			Type:   f.typ,
-			Values: typeDescriptions()[TypeKey(f.typ)].Values,
-			Doc:    cmp.Or(typeDescriptions()[TypeKey(f.owner)].Fields[f.goName], commonDescription(f.name)),
+			Name:   f.Name,
+			Type:   f.Type,
+			Values: typeDescriptions()[TypeKey(f.Type)].Values,
+			Doc:    cmp.Or(typeDescriptions()[TypeKey(f.Owner)].Fields[f.GoName], CommonDescription(f.Name)),
 		}
-		if values := f.tag.Get("enum"); values != "" && f.typ.Kind() == reflect.String {
+		if values := f.Tag.Get("enum"); values != "" && f.Type.Kind() == reflect.String {
 			out.Values = strings.Split(values, ",")
 		}
 
@@ -171,8 +173,8 @@ func WritableFields(t reflect.Type) (all []Field) {
 	return all
 }
 
-// commonDescription describes the fields that mean the same in all types, and so have no comment.
-func commonDescription(name string) string {
+// CommonDescription describes the fields that mean the same in all types, and so have no comment.
+func CommonDescription(name string) string {
 	return map[string]string{
 		"uuid": "Unique ID, which never changes.", "id": "Unique ID.", "version": "Increases with each update.",
 		"name": "Name.", "description": "Human-readable description.",

@@ -58,22 +58,22 @@ func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 	// The parts of an application, which have a When condition, may use a template for any field.
 	_, hasCondition := t.FieldByName("When")
 	allowsTemplates := (hasCondition && preserves) || t == reflect.TypeFor[model.Risky]()
-	for _, f := range fieldsOf(t) {
+	for _, f := range JSONFields(t) {
 		property := s.property(f, input, preserves)
 		if allowsTemplates {
 			property = orTemplate(property)
 		}
 
-		properties[f.name] = property
+		properties[f.Name] = property
 
 		// A handler is the one preserved document whose name is optional.
-		isRequired := !f.optional
+		isRequired := !f.Optional
 		if preserves {
-			isRequired = f.name == "name" && t != reflect.TypeFor[model.Handler]()
+			isRequired = f.Name == "name" && t != reflect.TypeFor[model.Handler]()
 		}
 
 		if isRequired {
-			required = append(required, f.name)
+			required = append(required, f.Name)
 		}
 	}
 
@@ -117,15 +117,15 @@ func orTemplate(schema jsonObject) jsonObject {
 // property returns the schema of a struct field, with its allowed values and description. input is set for request
 // bodies, where an enum may also be empty or null. preserves is set if the struct returns values as they were sent, so
 // an enum may be empty in a response too.
-func (s *schemas) property(f field, input, preserves bool) jsonObject {
+func (s *schemas) property(f JSONField, input, preserves bool) jsonObject {
 	// An optional pointer is omitted instead of null, and a request accepts null anyway, so both use the element's schema.
-	t := f.typ
-	if (f.optional || input) && t.Kind() == reflect.Pointer {
+	t := f.Type
+	if (f.Optional || input) && t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
 
 	schema := s.of(t, input)
-	if values := f.tag.Get("enum"); values != "" && t.Kind() == reflect.String {
+	if values := f.Tag.Get("enum"); values != "" && t.Kind() == reflect.String {
 		schema["enum"] = enum(strings.Split(values, ","))
 	}
 
@@ -135,11 +135,11 @@ func (s *schemas) property(f field, input, preserves bool) jsonObject {
 		schema["enum"] = append(values, "")
 	}
 
-	if f.readOnly() {
+	if f.ReadOnly() {
 		schema["readOnly"] = true
 	}
 
-	if doc := cmp.Or(s.described[TypeKey(f.owner)].Fields[f.goName], commonDescription(f.name),
+	if doc := cmp.Or(s.described[TypeKey(f.Owner)].Fields[f.GoName], CommonDescription(f.Name),
 		s.described[TypeKey(t)].Doc); doc != "" {
 		schema["description"] = doc
 	}

@@ -54,8 +54,8 @@ func (r Row) MasksSecrets() bool {
 		return holds(t) || r.HasQuery("obfuscate")
 	}
 
-	return slices.ContainsFunc(fieldsOf(t), func(f field) bool {
-		return f.typ.Kind() == reflect.Slice && holds(f.typ.Elem())
+	return slices.ContainsFunc(JSONFields(t), func(f JSONField) bool {
+		return f.Type.Kind() == reflect.Slice && holds(f.Type.Elem())
 	})
 }
 

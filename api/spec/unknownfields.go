@@ -56,8 +56,8 @@ func memberTypes(t reflect.Type, object *ordered.Object) map[string]reflect.Type
 		return types
 	}
 
-	for _, f := range fieldsOf(t) {
-		types[f.name] = f.typ
+	for _, f := range JSONFields(t) {
+		types[f.Name] = f.Type
 	}
 
 	return types
