@@ -1,8 +1,8 @@
 // Package spec defines the REST API as a table of routes, along with the JSON types that are not in fsm/model.
 //
 // The server's router, the Go client's methods, the reference page and the OpenAPI document are all derived from this
-// table. The Doc strings of routes and the comments on JSON types appear in the API reference, so run "go generate
-// ./api/spec" after changing them.
+// table, the last three by the program in gen. The Doc strings of routes and the comments on JSON types appear in the
+// API reference, so run "go generate ./api/spec" after changing them.
 //
 // "The contract" means docs/reference/api-contract.md, which specifies the routes that ComodIT's client relies on.
 package spec
@@ -14,6 +14,8 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 )
+
+//go:generate go run ./gen ../..
 
 // HTTP methods.
 const (

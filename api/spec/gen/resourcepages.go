@@ -1,15 +1,14 @@
-package spec_test
+package main
 
 import (
-	"flag"
+	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
-	"os"
-	"path/filepath"
+	"path"
 	"reflect"
 	"slices"
 	"strings"
-	"testing"
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/appyaml"
@@ -19,9 +18,31 @@ import (
 )
 
 const (
-	resourcePagesDir  = "../../docs/reference/resources"
-	resourcePagesMark = "<!-- Generated from the types in fsm/model and internal/resourcetype: go generate ./api/spec -->\n\n"
+	resourcePagesDir  = "docs/reference/resources"
+	resourcePagesMark = "<!-- Generated from the types in fsm/model and internal/resourcetype: " +
+		"go generate ./api/spec -->\n\n"
 )
+
+// resourcePages generates all files in resourcePagesDir.
+func resourcePages(repository fs.FS) (files, error) {
+	behavior, err := fs.ReadFile(repository, "docs/reference/resource-behavior.md")
+	if err != nil {
+		return nil, err
+	}
+
+	c, err := readComments(repository)
+	if err != nil {
+		return nil, err
+	}
+
+	writer := &pageWriter{comments: c, shape: appyaml.Shape(), behavior: string(behavior)}
+	pages := files{}
+	for name, content := range writer.all() {
+		pages[path.Join(resourcePagesDir, name)] = resourcePagesMark + content
+	}
+
+	return pages, errors.Join(slices.Concat(c.missing, writer.errs)...)
+}
 
 // attribute is a row of a table in the reference. The name of a nested attribute looks like "rules[].action".
 type attribute struct{ name, kind, description string }
@@ -32,20 +53,20 @@ func (a attribute) key() string {
 	return strings.TrimSuffix(key, "[]")
 }
 
-// resourcePages writes the reference of resource types. Its descriptions are the comments of the Go types, and its keys
+// pageWriter writes the reference of resource types. Its descriptions are the comments of the Go types, and its keys
 // are the keys of appyaml.Shape. The JSON Schema for editors has the same two sources.
-type resourcePages struct {
-	t        *testing.T
-	comments comments
+type pageWriter struct {
+	comments *comments
 	shape    *yamldoc.Shape
-	behavior string // the handwritten page, which has a section for some of the types
+	behavior string  // the handwritten page, which has a section for some of the types
+	errs     []error // if there are any, the pages are incomplete
 }
 
 // attributesOf returns the attributes in a JSON schema.
-func (p resourcePages) attributesOf(schema []byte) (all []attribute) {
+func (p *pageWriter) attributesOf(schema []byte) (all []attribute) {
 	rows, err := spec.ResourceType{Schema: schema}.Attributes()
 	if err != nil {
-		p.t.Fatal(err)
+		p.errs = append(p.errs, err)
 	}
 
 	for _, row := range rows {
@@ -60,8 +81,8 @@ func (p resourcePages) attributesOf(schema []byte) (all []attribute) {
 	return all
 }
 
-func (p resourcePages) schemaOf(typ reflect.Type) []byte {
-	return model.ToJSON(p.comments.schema(p.t, typ, ordered.New()))
+func (p *pageWriter) schemaOf(typ reflect.Type) []byte {
+	return model.ToJSON(p.comments.schema(typ, ordered.New()))
 }
 
 // withShortForms adds the keys that exist only in YAML to the attributes of an object.
@@ -96,17 +117,17 @@ func attributeTable(all []attribute) string {
 }
 
 // commonAttributes returns the attributes that many types share.
-func (p resourcePages) commonAttributes() []attribute {
+func (p *pageWriter) commonAttributes() []attribute {
 	all := p.attributesOf(p.schemaOf(reflect.TypeFor[model.Entry]()))
 	all = slices.DeleteFunc(all, func(a attribute) bool { return a.name == "collection" || a.name == "attributes" })
 	return withShortForms(all, p.shape.Fields["lines"].Item)
 }
 
 // typePage returns the page of the resource type that applications list under key.
-func (p resourcePages) typePage(key string, c spec.ResourceType) string {
+func (p *pageWriter) typePage(key string, c spec.ResourceType) string {
 	example, err := c.YAML()
 	if err != nil {
-		p.t.Fatal(err)
+		p.errs = append(p.errs, err)
 	}
 
 	item := p.shape.Fields[key].Item
@@ -136,7 +157,7 @@ func (p resourcePages) typePage(key string, c spec.ResourceType) string {
 }
 
 // applicationPage returns the page with the top-level keys that are not resource types.
-func (p resourcePages) applicationPage(types map[string]spec.ResourceType) string {
+func (p *pageWriter) applicationPage(types map[string]spec.ResourceType) string {
 	all := p.attributesOf(p.schemaOf(reflect.TypeFor[model.Application]()))
 	top := slices.DeleteFunc(withShortForms(slices.Clone(all), p.shape), func(a attribute) bool {
 		_, isType := types[a.key()]
@@ -161,14 +182,14 @@ func (p resourcePages) applicationPage(types map[string]spec.ResourceType) strin
 }
 
 // all returns the content of every page by its file name.
-func (p resourcePages) all() map[string]string {
+func (p *pageWriter) all() map[string]string {
 	types := map[string]spec.ResourceType{"trees": {
 		Description: "A directory with everything in it, uploaded as a whole.",
 		List:        "trees",
 		Schema:      p.schemaOf(reflect.TypeFor[model.Tree]()),
 		Example:     []byte(`{"name": "pages", "path": "/srv/site", "templates": ["*.html"]}`),
 	}}
-	for _, c := range generateTypes(p.t) {
+	for _, c := range p.comments.resourceTypes() {
 		if c.List == "resources" {
 			types[appyaml.KeyOf(c.Name)] = c
 		} else {
@@ -177,13 +198,13 @@ func (p resourcePages) all() map[string]string {
 	}
 
 	// The example of the API has no content, because ComodIT's format uploads it separately.
-	files := types["files"]
-	files.Example = []byte(`{"path": "/etc/motd", "mode": "0644", "content": "Welcome to ${_host.name}."}`)
-	types["files"] = files
+	file := types["files"]
+	file.Example = []byte(`{"path": "/etc/motd", "mode": "0644", "content": "Welcome to ${_host.name}."}`)
+	types["files"] = file
 
 	pages := map[string]string{"application.md": p.applicationPage(types)}
-	index := "# Resource types\n\nEach resource type is a key of an [application](../applications.md), next to its other " +
-		"[top-level keys](application.md).\nAttributes marked *id* identify the resource on the host.\n\n" +
+	index := "# Resource types\n\nEach resource type is a key of an [application](../applications.md), next to its " +
+		"other [top-level keys](application.md).\nAttributes marked *id* identify the resource on the host.\n\n" +
 		"| Type | Manages |\n|---|---|\n"
 	for _, key := range slices.Sorted(maps.Keys(types)) {
 		index += fmt.Sprintf("| [`%s`](%[1]s.md) | %s |\n", key, types[key].Description)
@@ -192,31 +213,4 @@ func (p resourcePages) all() map[string]string {
 
 	pages["README.md"] = index + "\n## Common attributes\n\n" + attributeTable(p.commonAttributes())
 	return pages
-}
-
-// With the flag -update, this test writes the pages.
-func TestResourcePagesAreInSync(t *testing.T) {
-	behavior, err := os.ReadFile(filepath.Join(resourcePagesDir, "..", "resource-behavior.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	if flag.Lookup("update").Value.String() == "true" {
-		if err := os.RemoveAll(resourcePagesDir); err != nil {
-			t.Fatal(err)
-		}
-
-		if err := os.Mkdir(resourcePagesDir, 0o755); err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	pages := resourcePages{t: t, comments: readComments(t), shape: appyaml.Shape(), behavior: string(behavior)}.all()
-	for name, content := range pages {
-		checkGenerated(t, filepath.Join(resourcePagesDir, name), resourcePagesMark+content)
-	}
-
-	if files, _ := os.ReadDir(resourcePagesDir); len(files) != len(pages) {
-		t.Errorf("%s has %d files, want %d: run go generate ./api/spec", resourcePagesDir, len(files), len(pages))
-	}
 }

@@ -1,4 +1,4 @@
-package spec
+package main
 
 import (
 	"cmp"
@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -22,9 +23,9 @@ func schemaName(t reflect.Type) string {
 // schemas builds JSON Schemas for Go types. Each type has one schema for responses and a looser one for request bodies
 // ("input"), which may omit any field and may contain null and unknown fields (contract section 1.6).
 type schemas struct {
-	described map[string]TypeDescription // by TypeKey
-	types     map[string]reflect.Type    // by the name of their schema
-	done      jsonObject                 // by name
+	described map[string]spec.TypeDescription // by TypeKey
+	types     map[string]reflect.Type         // by the name of their schema
+	done      jsonObject                      // by name
 }
 
 // named returns a reference to the schema of a struct.
@@ -58,7 +59,7 @@ func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 	// The parts of an application, which have a When condition, may use a template for any field.
 	_, hasCondition := t.FieldByName("When")
 	allowsTemplates := (hasCondition && preserves) || t == reflect.TypeFor[model.Risky]()
-	for _, f := range JSONFields(t) {
+	for _, f := range spec.JSONFields(t) {
 		property := s.property(f, input, preserves)
 		if allowsTemplates {
 			property = orTemplate(property)
@@ -78,7 +79,7 @@ func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 	}
 
 	out := jsonObject{"type": "object", "properties": properties}
-	if doc := s.described[TypeKey(t)].Doc; doc != "" {
+	if doc := s.described[spec.TypeKey(t)].Doc; doc != "" {
 		out["description"] = doc
 	}
 
@@ -117,7 +118,7 @@ func orTemplate(schema jsonObject) jsonObject {
 // property returns the schema of a struct field, with its allowed values and description. input is set for request
 // bodies, where an enum may also be empty or null. preserves is set if the struct returns values as they were sent, so
 // an enum may be empty in a response too.
-func (s *schemas) property(f JSONField, input, preserves bool) jsonObject {
+func (s *schemas) property(f spec.JSONField, input, preserves bool) jsonObject {
 	// An optional pointer is omitted instead of null, and a request accepts null anyway, so both use the element's schema.
 	t := f.Type
 	if (f.Optional || input) && t.Kind() == reflect.Pointer {
@@ -139,8 +140,8 @@ func (s *schemas) property(f JSONField, input, preserves bool) jsonObject {
 		schema["readOnly"] = true
 	}
 
-	if doc := cmp.Or(s.described[TypeKey(f.Owner)].Fields[f.GoName], CommonDescription(f.Name),
-		s.described[TypeKey(t)].Doc); doc != "" {
+	if doc := cmp.Or(s.described[spec.TypeKey(f.Owner)].Fields[f.GoName], spec.CommonDescription(f.Name),
+		s.described[spec.TypeKey(t)].Doc); doc != "" {
 		schema["description"] = doc
 	}
 
@@ -161,7 +162,7 @@ func (s *schemas) of(t reflect.Type, input bool) jsonObject {
 	orKind := func(a jsonObject, kind string) jsonObject {
 		return jsonObject{"anyOf": []any{a, jsonObject{"type": kind}}}
 	}
-	kind := KindOf(t)
+	kind := spec.KindOf(t)
 	schema := jsonObject{"type": kind}
 	if input {
 		schema["type"] = []string{kind, "null"}
@@ -189,8 +190,8 @@ func (s *schemas) of(t reflect.Type, input bool) jsonObject {
 		schema["additionalProperties"] = s.of(t.Elem(), input)
 	case kind == "object":
 		return s.named(t, input)
-	case s.described[TypeKey(t)].Values != nil:
-		schema["enum"] = enum(s.described[TypeKey(t)].Values)
+	case s.described[spec.TypeKey(t)].Values != nil:
+		schema["enum"] = enum(s.described[spec.TypeKey(t)].Values)
 	}
 
 	return schema

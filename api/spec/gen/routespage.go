@@ -1,50 +1,18 @@
-package spec_test
+package main
 
 import (
 	"cmp"
-	"flag"
 	"fmt"
-	"os"
-	"path/filepath"
+	"io/fs"
+	"reflect"
 	"strings"
-	"testing"
 
 	"github.com/muster-hq/muster/api/spec"
 )
 
-//go:generate go test -vet=off -run InSync$ . -update
-
-func TestReferenceIsInSync(t *testing.T) {
-	path := filepath.Join("..", "..", "docs", "reference", "api.md")
-	if update := flag.Lookup("update"); update != nil && update.Value.String() == "true" {
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			t.Fatal(err)
-		}
-
-		if err := os.WriteFile(path, []byte(routeReference()), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	b, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatalf("read the reference page: %v; make it with go generate ./api/spec", err)
-	}
-
-	if string(b) != routeReference() {
-		t.Errorf("%s is not what the table says: run go generate ./api/spec", path)
-	}
-}
-
-func TestMain(m *testing.M) {
-	flag.Bool("update", false, "update the reference page")
-	flag.Parse()
-	os.Exit(m.Run())
-}
-
-// routeReference returns the Markdown source of docs/reference/api.md: a count of implemented and planned routes,
-// followed by a table of routes for each section.
-func routeReference() string {
+// routesPage generates the reference page with a count of implemented and planned routes, followed by a table of routes
+// for each section.
+func routesPage(fs.FS) (files, error) {
 	var b strings.Builder
 	b.WriteString("<!-- Generated from the route table: go generate ./api/spec -->\n\n# REST API routes\n\n")
 	b.WriteString("This page lists all routes. Their behavior is described in\n" +
@@ -84,17 +52,50 @@ func routeReference() string {
 			query = append(query, p.Name)
 		}
 
-		doc := r.Description()
+		doc := description(r)
 		if r.Public {
 			doc += " It needs no credentials."
 		}
 
 		fmt.Fprintf(&b, "| %s | `%s` | %d | `%s` | %s | %s | %s | %s | %s |\n", r.Method, r.ShortPath(), r.Status, r.Name,
 			orDash(r.Func), orDash(strings.Join(query, ", ")),
-			orDash(r.Body.Describe()), orDash(r.Response.Describe()), orDash(doc))
+			orDash(describeContent(r.Body)), orDash(describeContent(r.Response)), orDash(doc))
 	}
 
-	return b.String()
+	return files{"docs/reference/api.md": b.String()}, nil
 }
 
 func orDash(s string) string { return cmp.Or(s, "-") }
+
+// describeContent names the type of a body, or returns "" if there is no body.
+func describeContent(c spec.Content) string {
+	var all []string
+	switch {
+	case c.Type == nil:
+	case c.List:
+		all = append(all, "list of "+schemaName(c.Type))
+	case c.Type.Kind() == reflect.Slice:
+		all = append(all, "array of "+schemaName(c.Type.Elem()))
+	default:
+		all = append(all, schemaName(c.Type))
+	}
+
+	if c.OrDone {
+		all = append(all, "Done")
+	}
+
+	if c.Media != "" {
+		all = append(all, c.Media)
+	}
+
+	return strings.Join(all, " or ")
+}
+
+// description returns a route's Doc as a sentence of its own.
+func description(r spec.Route) string {
+	if r.Doc == "" {
+		return ""
+	}
+
+	return strings.ToUpper(r.Doc[:1]) + r.Doc[1:]
+}

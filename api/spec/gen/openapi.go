@@ -1,10 +1,11 @@
-package spec
+package main
 
 import (
 	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"io/fs"
 	"maps"
 	"net/http"
 	"reflect"
@@ -13,23 +14,27 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
 // jsonObject is a part of the OpenAPI document.
 type jsonObject = map[string]any
 
-// OpenAPI generates docs/reference/openapi.json, which describes all implemented routes. Its schemas are derived from
-// the Go types and their comments.
-func OpenAPI() ([]byte, error) {
-	builder := &schemas{types: map[string]reflect.Type{}, done: jsonObject{}}
-	if err := json.Unmarshal(descriptionsJSON, &builder.described); err != nil {
-		return nil, fmt.Errorf("read the descriptions of types: %w", err)
+const openAPIFile = "docs/reference/openapi.json"
+
+// openAPI generates the OpenAPI document, which describes all implemented routes. Its schemas are derived from the Go
+// types and their comments.
+func openAPI(repository fs.FS) (files, error) {
+	described, err := readDescriptions(repository)
+	if err != nil {
+		return nil, err
 	}
 
+	builder := &schemas{described: described, types: map[string]reflect.Type{}, done: jsonObject{}}
 	paths := map[string]jsonObject{}
 	common := headerParameters()
-	for _, r := range Routes() {
+	for _, r := range spec.Routes() {
 		if !r.Built() {
 			continue
 		}
@@ -48,7 +53,7 @@ func OpenAPI() ([]byte, error) {
 	problem := jsonObject{
 		"description": "An error; its message says what to change.",
 		"content": jsonObject{
-			ContentTypeProblem: jsonObject{"schema": builder.of(reflect.TypeFor[Problem](), false)}},
+			spec.ContentTypeProblem: jsonObject{"schema": builder.of(reflect.TypeFor[spec.Problem](), false)}},
 	}
 
 	// Register the schema of Plan. No route returns it by default, but the description of dry_run refers to it.
@@ -79,8 +84,8 @@ func OpenAPI() ([]byte, error) {
 			"securitySchemes": jsonObject{
 				"basic":          jsonObject{"type": "http", "scheme": "basic"},
 				"bearer":         jsonObject{"type": "http", "scheme": "bearer", "description": "The token of an API key."},
-				"applicationKey": jsonObject{"type": "apiKey", "in": "header", "name": HeaderAppKey},
-				"session":        jsonObject{"type": "apiKey", "in": "header", "name": HeaderJWT},
+				"applicationKey": jsonObject{"type": "apiKey", "in": "header", "name": spec.HeaderAppKey},
+				"session":        jsonObject{"type": "apiKey", "in": "header", "name": spec.HeaderJWT},
 			},
 		}},
 	}
@@ -112,16 +117,16 @@ func OpenAPI() ([]byte, error) {
 	}
 
 	b.WriteString("\n}}\n")
-	return b.Bytes(), nil
+	return files{openAPIFile: b.String()}, nil
 }
 
 // operation returns the operation of a route. It adds the route's parameters to common.
-func (s *schemas) operation(r Route, common map[string]jsonObject) jsonObject {
+func (s *schemas) operation(r spec.Route, common map[string]jsonObject) jsonObject {
 	op := jsonObject{
 		"operationId": strings.Trim(r.Name+"."+r.Level, "."),
 		"tags":        []string{r.Section},
 		"summary":     cmp.Or(r.Func, r.Name),
-		"description": r.Description(),
+		"description": description(r),
 		"responses":   s.responses(r),
 		"parameters":  parameters(r, common),
 	}
@@ -143,15 +148,15 @@ func refTo(kind, name string) jsonObject {
 
 // parameters returns a route's path, query and header parameters for the OpenAPI document. Parameters that many routes
 // share are added to common and returned as references.
-func parameters(r Route, common map[string]jsonObject) []jsonObject {
+func parameters(r spec.Route, common map[string]jsonObject) []jsonObject {
 	var all []jsonObject
 	for _, p := range r.PathParams() {
-		all = append(all, p.openAPI("path"))
+		all = append(all, parameterObject(p, "path"))
 	}
 
 	for _, p := range r.Params() {
 		key := p.Name
-		object := p.openAPI("query")
+		object := parameterObject(p, "query")
 
 		// The route's own parameters are written in place.
 		if r.HasQuery(p.Name) {
@@ -160,7 +165,7 @@ func parameters(r Route, common map[string]jsonObject) []jsonObject {
 		}
 
 		// "wait" means something different for reads, so the two need separate shared definitions.
-		if p.Name == "wait" && r.Method != GET {
+		if p.Name == "wait" && r.Method != spec.GET {
 			key = "waitChanges"
 		}
 
@@ -169,11 +174,11 @@ func parameters(r Route, common map[string]jsonObject) []jsonObject {
 	}
 
 	headers := []string{"requestId"}
-	if !r.Public && (r.Method == GET || r.Method == PUT) {
+	if !r.Public && (r.Method == spec.GET || r.Method == spec.PUT) {
 		headers = append(headers, "ifNoneMatch")
 	}
 
-	if r.Method != GET && !r.NoTransaction {
+	if r.Method != spec.GET && !r.NoTransaction {
 		headers = append(headers, "ifMatch", "idempotencyKey")
 	}
 
@@ -184,9 +189,9 @@ func parameters(r Route, common map[string]jsonObject) []jsonObject {
 	return all
 }
 
-// openAPI returns the parameter as an object of the document. in is path, query or header.
-func (p Param) openAPI(in string) jsonObject {
-	schema := jsonObject{"type": KindOf(p.Type)}
+// parameterObject returns a parameter as an object of the document. in is path, query or header.
+func parameterObject(p spec.Param, in string) jsonObject {
+	schema := jsonObject{"type": spec.KindOf(p.Type)}
 	if p.Type == reflect.TypeFor[time.Duration]() {
 		schema = jsonObject{"type": "string", "examples": []string{"30s"}}
 	}
@@ -204,22 +209,25 @@ func (p Param) openAPI(in string) jsonObject {
 }
 
 func headerParameters() map[string]jsonObject {
-	header := func(name, doc string) jsonObject { return param[string](name, doc).openAPI("header") }
+	header := func(name, doc string) jsonObject {
+		return parameterObject(spec.Param{Name: name, Type: reflect.TypeFor[string](), Doc: doc}, "header")
+	}
+
 	return map[string]jsonObject{
-		"requestId": header(HeaderRequestID, "ID of the request in the response and in the log."),
+		"requestId": header(spec.HeaderRequestID, "ID of the request in the response and in the log."),
 		"ifNoneMatch": header("If-None-Match",
 			"ETags that the caller has, or * for any. If one matches, a read returns 304 and an update returns 412."),
 		"ifMatch": header("If-Match", "ETag of the last read. The request fails with status 412 if the object has changed."),
-		"idempotencyKey": header(HeaderIdempotencyKey,
+		"idempotencyKey": header(spec.HeaderIdempotencyKey,
 			"16 to 128 characters. The request takes effect only once, even if it is sent again with this key."),
 	}
 }
 
 // problems returns the error statuses that a route can respond with. Even an implemented route returns 501 if the
 // server runs without a component that the route needs.
-func problems(r Route) []int {
+func problems(r spec.Route) []int {
 	all := []int{400, 401, 403, 404, 414, 429, 500, 501, 503}
-	if r.Method == GET {
+	if r.Method == spec.GET {
 		all = append(all, 409, 410, 413, 504) // some GETs write, or ask a machine
 	} else {
 		all = append(all, 408, 409, 412, 413, 415, 422, 504)
@@ -239,7 +247,7 @@ func problems(r Route) []int {
 // responses returns the possible responses of a route, by status. It omits the plan of a dry run and the response for a
 // stored request. OpenAPI cannot tie a response to a parameter, so listing them would force generated clients to check
 // for them after every call.
-func (s *schemas) responses(r Route) jsonObject {
+func (s *schemas) responses(r spec.Route) jsonObject {
 	out := jsonObject{}
 	for _, status := range problems(r) {
 		out[strconv.Itoa(status)] = refTo("responses", "Problem")
@@ -254,7 +262,7 @@ func (s *schemas) responses(r Route) jsonObject {
 		out[strconv.Itoa(status)] = response
 	}
 
-	if r.Method == GET && r.Status == http.StatusOK {
+	if r.Method == spec.GET && r.Status == http.StatusOK {
 		respond(http.StatusNotModified, "Not modified.", nil)
 	}
 
@@ -264,12 +272,12 @@ func (s *schemas) responses(r Route) jsonObject {
 
 // content returns the OpenAPI content map, keyed by media type, for a request body (if input is set) or a response. The
 // map is empty if there is no body.
-func (s *schemas) content(c Content, input bool) map[string]jsonObject {
+func (s *schemas) content(c spec.Content, input bool) map[string]jsonObject {
 	out := map[string]jsonObject{}
 	switch c.Media {
 	case "":
-	case MediaForm:
-		file := jsonObject{"type": "string", "contentMediaType": MediaBytes, "description": "Content of the file."}
+	case spec.MediaForm:
+		file := jsonObject{"type": "string", "contentMediaType": spec.MediaBytes, "description": "Content of the file."}
 		out[c.Media] = jsonObject{"schema": jsonObject{
 			"type":       "object",
 			"properties": jsonObject{"file": file},
@@ -288,12 +296,12 @@ func (s *schemas) content(c Content, input bool) map[string]jsonObject {
 	case c.List:
 		// The schema of the generic List has a property "items", an array whose element schema is replaced here.
 		item := schema
-		schema = s.object(reflect.TypeFor[List[any]](), input)
+		schema = s.object(reflect.TypeFor[spec.List[any]](), input)
 		schema["properties"].(jsonObject)["items"].(jsonObject)["items"] = item
 	case c.OrDone:
-		schema = jsonObject{"anyOf": []any{schema, s.of(reflect.TypeFor[Done](), input)}}
+		schema = jsonObject{"anyOf": []any{schema, s.of(reflect.TypeFor[spec.Done](), input)}}
 	}
 
-	out[MediaJSON] = jsonObject{"schema": schema}
+	out[spec.MediaJSON] = jsonObject{"schema": schema}
 	return out
 }

@@ -1,22 +1,16 @@
-package spec_test
+package main
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
-	"flag"
+	"fmt"
 	"go/ast"
-	"go/parser"
 	"go/token"
-	"os"
-	"path/filepath"
+	"io/fs"
 	"reflect"
 	"slices"
 	"strings"
-	"testing"
-
-	"github.com/santhosh-tekuri/jsonschema/v6"
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/comodit/appformat"
@@ -28,32 +22,47 @@ import (
 // requiredInJSON ends the comment of a field that the API requires and that YAML can omit.
 const requiredInJSON = " It is required in JSON."
 
-// comments holds the comments of structs and fields by names such as "model.File" and "model.File.Path".
-type comments map[string]string
+// resourceTypes generates resourcetypes.json, from which the programs know the resource types and their schemas.
+func resourceTypes(repository fs.FS) (files, error) {
+	c, err := readComments(repository)
+	if err != nil {
+		return nil, err
+	}
 
-func readComments(t *testing.T) comments {
-	t.Helper()
-	all := comments{}
-	for _, dir := range []string{"../../fsm/model", "../../internal/resourcetype"} {
-		files, _ := filepath.Glob(dir + "/*.go")
-		for _, name := range files {
-			file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments)
-			if err != nil {
-				t.Fatal(err)
-			}
+	var lines []string
+	for _, resourceType := range c.resourceTypes() {
+		lines = append(lines, string(model.ToJSON(resourceType)))
+	}
 
-			for _, decl := range file.Decls {
-				if decl, ok := decl.(*ast.GenDecl); ok && decl.Tok == token.TYPE {
-					all.add(file.Name.Name, decl)
-				}
+	content := "[\n" + strings.Join(lines, ",\n") + "\n]\n"
+	return files{"api/spec/resourcetypes.json": content}, errors.Join(c.missing...)
+}
+
+// comments derives JSON schemas from Go types and their comments.
+type comments struct {
+	byName  map[string]string // of structs and fields, by names such as "model.File" and "model.File.Path"
+	missing []error           // for the fields in those schemas that have no comment
+}
+
+func readComments(repository fs.FS) (*comments, error) {
+	sources, err := parsePackages(repository, "fsm/model", "internal/resourcetype")
+	if err != nil {
+		return nil, err
+	}
+
+	c := &comments{byName: map[string]string{}}
+	for _, file := range sources {
+		for _, decl := range file.Decls {
+			if decl, ok := decl.(*ast.GenDecl); ok && decl.Tok == token.TYPE {
+				c.add(file.Name.Name, decl)
 			}
 		}
 	}
 
-	return all
+	return c, nil
 }
 
-func (c comments) add(pkg string, decl *ast.GenDecl) {
+func (c *comments) add(pkg string, decl *ast.GenDecl) {
 	line := func(g *ast.CommentGroup) string { return strings.Join(strings.Fields(g.Text()), " ") }
 	typ := decl.Specs[0].(*ast.TypeSpec)
 	s, ok := typ.Type.(*ast.StructType)
@@ -62,11 +71,11 @@ func (c comments) add(pkg string, decl *ast.GenDecl) {
 	}
 
 	name := pkg + "." + typ.Name.Name
-	c[name] = strings.TrimPrefix(line(decl.Doc), typ.Name.Name+" is ")
+	c.byName[name] = strings.TrimPrefix(line(decl.Doc), typ.Name.Name+" is ")
 	for _, f := range s.Fields.List {
 		for _, field := range f.Names {
 			above := strings.TrimPrefix(line(f.Doc), field.Name+" ")
-			c[name+"."+field.Name] = cmp.Or(line(f.Comment), strings.TrimPrefix(above, "is "))
+			c.byName[name+"."+field.Name] = cmp.Or(line(f.Comment), strings.TrimPrefix(above, "is "))
 		}
 	}
 }
@@ -78,18 +87,17 @@ type documentedField struct {
 }
 
 // fields returns the fields of a struct and of its embedded structs, except for those that the server sets.
-func (c comments) fields(t *testing.T, typ reflect.Type) (all []documentedField) {
-	t.Helper()
+func (c *comments) fields(typ reflect.Type) (all []documentedField) {
 	for f := range typ.Fields() {
 		key, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-		switch meaning := c[typ.String()+"."+f.Name]; {
+		switch meaning := c.byName[typ.String()+"."+f.Name]; {
 		case f.Anonymous:
-			all = append(all, c.fields(t, f.Type)...)
+			all = append(all, c.fields(f.Type)...)
 		case key == "", key == "-", f.Tag.Get("internal") != "":
 		case meaning != "":
 			all = append(all, documentedField{f, key, meaning})
 		case !slices.Contains([]string{"uuid", "version", "organization", "locked"}, key):
-			t.Errorf("%s.%s has no comment: say what it means", typ, f.Name)
+			c.missing = append(c.missing, fmt.Errorf("%s.%s has no comment: say what it means", typ, f.Name))
 		}
 	}
 
@@ -97,20 +105,19 @@ func (c comments) fields(t *testing.T, typ reflect.Type) (all []documentedField)
 }
 
 // schema adds the JSON schema of a type to s.
-func (c comments) schema(t *testing.T, typ reflect.Type, s *ordered.Object) *ordered.Object {
-	t.Helper()
+func (c *comments) schema(typ reflect.Type, s *ordered.Object) *ordered.Object {
 	switch kind := typ.Kind(); {
 	case typ == reflect.TypeFor[json.RawMessage](), kind == reflect.Interface:
 	case kind == reflect.Pointer:
-		c.schema(t, typ.Elem(), s)
+		c.schema(typ.Elem(), s)
 	case kind == reflect.Struct:
-		c.object(t, typ, s)
+		c.object(typ, s)
 	case kind == reflect.Slice:
 		s.SetValueForKey("type", "array")
-		s.SetValueForKey("items", c.schema(t, typ.Elem(), ordered.New()))
+		s.SetValueForKey("items", c.schema(typ.Elem(), ordered.New()))
 	case kind == reflect.Map:
 		s.SetValueForKey("type", "object")
-		s.SetValueForKey("additionalProperties", c.schema(t, typ.Elem(), ordered.New()))
+		s.SetValueForKey("additionalProperties", c.schema(typ.Elem(), ordered.New()))
 	case kind == reflect.String && reflect.PointerTo(typ).Implements(reflect.TypeFor[json.Unmarshaler]()):
 		s.SetValueForKey("type", []string{"string", "number"})
 	case kind == reflect.String:
@@ -124,19 +131,18 @@ func (c comments) schema(t *testing.T, typ reflect.Type, s *ordered.Object) *ord
 	return s
 }
 
-func (c comments) object(t *testing.T, typ reflect.Type, s *ordered.Object) {
-	t.Helper()
+func (c *comments) object(typ reflect.Type, s *ordered.Object) {
 	_, open := typ.FieldByName("preserved") // it keeps unknown fields, and says in comments what is required
 	properties := ordered.New()
 	required := []string{}
-	for _, f := range c.fields(t, typ) {
+	for _, f := range c.fields(typ) {
 		meaning, isRequired := strings.CutSuffix(strings.ToUpper(f.meaning[:1])+f.meaning[1:], " It is required.")
 		isRequired = isRequired || strings.HasSuffix(meaning, requiredInJSON)
 		if isRequired || (!open && f.Tag.Get("json") == f.key) {
 			required = append(required, f.key)
 		}
 
-		p := c.schema(t, f.Type, ordered.New())
+		p := c.schema(f.Type, ordered.New())
 		p.SetValueForKey("description", meaning)
 		if values := f.Tag.Get("enum"); values != "" && p.Get("type") == "string" {
 			p.SetValueForKey("enum", strings.Split(values, ","))
@@ -174,13 +180,11 @@ func (c comments) object(t *testing.T, typ reflect.Type, s *ordered.Object) {
 	s.SetValueForKey("additionalProperties", open)
 }
 
-// generateTypes describes all collections from their Go types.
-func generateTypes(t *testing.T) (all []spec.ResourceType) {
-	t.Helper()
-	c := readComments(t)
+// resourceTypes describes all resource types from their Go types.
+func (c *comments) resourceTypes() (all []spec.ResourceType) {
 	add := func(name string, value any, description, example string) {
 		typ := reflect.TypeOf(value).Elem()
-		description = cmp.Or(description, c[typ.String()])
+		description = cmp.Or(description, c.byName[typ.String()])
 		doc := spec.ResourceType{
 			Name:        name,
 			Noun:        resourcetype.Noun(name),
@@ -202,7 +206,7 @@ func generateTypes(t *testing.T) (all []spec.ResourceType) {
 			s.SetValueForKey("x-comodit", fields)
 		}
 
-		doc.Schema = model.ToJSON(c.schema(t, typ, s))
+		doc.Schema = model.ToJSON(c.schema(typ, s))
 		all = append(all, doc)
 	}
 
@@ -222,49 +226,4 @@ func generateTypes(t *testing.T) (all []spec.ResourceType) {
 
 	slices.SortFunc(all, func(a, b spec.ResourceType) int { return cmp.Compare(a.Name, b.Name) })
 	return all
-}
-
-// checkGenerated compares a generated file with its content. With the flag -update it writes the file.
-func checkGenerated(t *testing.T, path, content string) {
-	t.Helper()
-	if flag.Lookup("update").Value.String() == "true" {
-		if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	if old, _ := os.ReadFile(path); string(old) != content {
-		t.Errorf("%s does not match the types: run go generate ./api/spec", path)
-	}
-}
-
-func TestCollectionsAreInSync(t *testing.T) {
-	var lines []string
-	for _, c := range generateTypes(t) {
-		lines = append(lines, string(model.ToJSON(c)))
-	}
-
-	checkGenerated(t, "resourcetypes.json", "[\n"+strings.Join(lines, ",\n")+"\n]\n")
-}
-
-func TestExamplesPassSchemaAndValidation(t *testing.T) {
-	for _, c := range generateTypes(t) {
-		doc, _ := jsonschema.UnmarshalJSON(bytes.NewReader(c.Schema))
-		compiler := jsonschema.NewCompiler()
-		if err := compiler.AddResource("schema.json", doc); err != nil {
-			t.Fatal(err)
-		}
-
-		schema := compiler.MustCompile("schema.json")
-		example, _ := resourcetype.ParseObject(c.Example)
-		app, err := model.Merge(model.Application{Name: "shop"}, c.Application())
-		if err := errors.Join(err, app.Validate(), schema.Validate(example)); err != nil || len(app.Resources()) != 1 {
-			t.Errorf("%s: %d resources, error %v", c.Name, len(app.Resources()), err)
-		}
-
-		example["name"] = []any{}
-		if schema.Validate(example) == nil {
-			t.Errorf("the schema of %s accepts %v", c.Name, example)
-		}
-	}
 }

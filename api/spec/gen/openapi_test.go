@@ -1,4 +1,4 @@
-package spec_test
+package main
 
 import (
 	"encoding/json"
@@ -12,23 +12,19 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-func openAPI(t *testing.T) []byte {
+func openAPIDocument(t *testing.T) []byte {
 	t.Helper()
-	b, err := spec.OpenAPI()
+	generated, err := openAPI(repository())
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	return b
-}
-
-func TestOpenAPIIsInSync(t *testing.T) {
-	checkGenerated(t, "../../docs/reference/openapi.json", string(openAPI(t)))
+	return []byte(generated[openAPIFile])
 }
 
 // The document is one of OpenAPI 3.1, by the judgment of another.
 func TestOpenAPIIsValid(t *testing.T) {
-	doc, err := openapi3.NewLoader().LoadFromData(openAPI(t))
+	doc, err := openapi3.NewLoader().LoadFromData(openAPIDocument(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +62,7 @@ type schema struct {
 
 func readDocument(t *testing.T) (doc document) {
 	t.Helper()
-	if err := json.Unmarshal(openAPI(t), &doc); err != nil {
+	if err := json.Unmarshal(openAPIDocument(t), &doc); err != nil {
 		t.Fatal(err)
 	}
 

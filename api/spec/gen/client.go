@@ -1,13 +1,13 @@
-package spec_test
+package main
 
 import (
 	"fmt"
 	"go/format"
+	"io/fs"
 	"maps"
 	"reflect"
 	"slices"
 	"strings"
-	"testing"
 
 	"github.com/muster-hq/muster/api/spec"
 )
@@ -26,9 +26,9 @@ import (
 )
 `
 
-// TestClientIsInSync checks the generated part of the Go client: a method for each route, and an option for each query
+// goClient generates the part of the Go client that has a method for each route, and an option for each query
 // parameter.
-func TestClientIsInSync(t *testing.T) {
+func goClient(fs.FS) (files, error) {
 	var b strings.Builder
 	b.WriteString(clientHeader)
 	types := map[string][]string{} // by the name of the parameter
@@ -58,10 +58,10 @@ func TestClientIsInSync(t *testing.T) {
 
 	source, err := format.Source([]byte(b.String()))
 	if err != nil {
-		t.Fatal(err)
+		return nil, fmt.Errorf("format the Go client: %w", err)
 	}
 
-	checkGenerated(t, "../client/generated.go", string(source))
+	return files{"api/client/generated.go": string(source)}, nil
 }
 
 func optionName(param string) string {
