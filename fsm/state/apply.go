@@ -143,8 +143,7 @@ func (b *Batch) refusal(c *Commit) (Result, bool) {
 
 // row returns a row that is about to be written, as this batch has left it so far, or nil if there is none.
 func (b *Batch) row(table, key string) (*record, error) {
-	var buf [128]byte
-	rec, ok := b.trees.rows.Get(treeKey(buf[:0], table, key))
+	rec, ok := b.trees.rows.get(table, key)
 	if ok || b.next.disk == nil || !b.next.layout.hasTable(table) {
 		return rec, nil
 	}
@@ -352,8 +351,8 @@ func (b *Batch) Publish() {
 	b.endEntry()
 	b.st.usage.add(b.growth)
 	next := b.next
-	next.rows = b.trees.rows.CommitOnly()
-	next.members = b.trees.members.CommitOnly()
+	next.rows = b.trees.rows.commit()
+	next.members = b.trees.members.commit()
 	b.st.publish(&next)
 	wait := b.st.startFlush()
 	b.st.historyMu.Unlock()

@@ -158,7 +158,7 @@ func (c *Checkpoint) write(out *recordWriter, files []checkpointFile, writes uin
 
 	// An empty value in the tree of members is a tombstone: the row has left that range.
 	for _, table := range p.layout.tables() {
-		for e := range entries(p.members, []byte(table+sep)) {
+		for e := range p.members.entries([]byte(table + sep)) {
 			if e.value == "" {
 				out.record(tagLeftRange, e.key)
 			}
@@ -166,7 +166,7 @@ func (c *Checkpoint) write(out *recordWriter, files []checkpointFile, writes uin
 	}
 
 	return c.sn.writeRest(out, func(row func(*record) error) error {
-		for e := range entries(p.rows, nil) {
+		for e := range p.rows.entries(nil) {
 			// A nil row is a tombstone too.
 			if e.value == nil {
 				out.record(tagDeletedRow, e.key)
@@ -240,7 +240,7 @@ func (s *Store) load(dir string) error {
 			flushes = d.uvarint()
 		// These two are tombstones, which hide a row or a range entry that is still on disk.
 		case tagDeletedRow:
-			b.rows.Insert(bytes.Clone(payload), nil)
+			b.rows.insert(bytes.Clone(payload), nil)
 		case tagLeftRange:
 			b.left = append(b.left, bytes.Clone(payload))
 		default:

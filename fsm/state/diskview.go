@@ -239,8 +239,16 @@ const rowCacheBytes = 24 << 20
 // rowCache holds the rows that were last read from disk, with their decoded objects.
 type rowCache struct {
 	mu    sync.Mutex
-	rows  *simplelru.LRU[rowName, cachedRow]
+	rows  rowLRU
 	bytes int64
+}
+
+// rowLRU hides a generic type from the packages that import this one: see tree.
+type rowLRU interface {
+	Get(name rowName) (cachedRow, bool)
+	Add(name rowName, r cachedRow) (evicted bool)
+	Remove(name rowName) (present bool)
+	RemoveOldest() (rowName, cachedRow, bool)
 }
 
 type cachedRow struct {

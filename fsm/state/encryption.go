@@ -79,8 +79,18 @@ func (d *DataKeys) newest() DataKeyVersion { return d.Versions[len(d.Versions)-1
 
 // keyCache holds the cluster's keys and the unwrapped keys of domains.
 type keyCache struct {
-	ring      *seal.Keyring
-	unwrapped sync.Map // id -> *seal.DataKey
+	ring *seal.Keyring
+
+	mu        sync.RWMutex
+	unwrapped map[string]*seal.DataKey // by id
+}
+
+// get returns a key that has been unwrapped before, or false.
+func (c *keyCache) get(id string) (*seal.DataKey, bool) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	k, ok := c.unwrapped[id]
+	return k, ok
 }
 
 // dataKey returns an unwrapped key of a domain.
@@ -89,13 +99,15 @@ func (c *keyCache) dataKey(n DataKeyVersion, domain string) (*seal.DataKey, erro
 		return nil, errNoKeys
 	}
 
-	if k, ok := c.unwrapped.Load(n.ID); ok && k.(*seal.DataKey).Domain() == domain {
-		return k.(*seal.DataKey), nil
+	if k, ok := c.get(n.ID); ok && k.Domain() == domain {
+		return k, nil
 	}
 
 	k, err := c.ring.Unwrap(n.Wrapped, domain)
 	if err == nil {
-		c.unwrapped.Store(n.ID, k)
+		c.mu.Lock()
+		c.unwrapped[n.ID] = k
+		c.mu.Unlock()
 	}
 
 	return k, err
@@ -233,7 +245,7 @@ func unseal(r Reader, rec *record) ([]byte, error) {
 	}
 
 	cache := &r.store().keys
-	dataKey, ok := cache.unwrapped.Load(head.KeyID)
+	dataKey, ok := cache.get(head.KeyID)
 	if !ok {
 		row := r.peek(tableDataKeys, head.Domain)
 		if row == nil {
@@ -251,7 +263,7 @@ func unseal(r Reader, rec *record) ([]byte, error) {
 		}
 	}
 
-	return dataKey.(*seal.DataKey).Open(rec.value, seal.Place{Table: rec.table, Key: rec.key})
+	return dataKey.Open(rec.value, seal.Place{Table: rec.table, Key: rec.key})
 }
 
 // unreadable returns the error for a stored row that cannot be read: model.Unavailable while this node lacks a key

@@ -101,8 +101,8 @@ func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {
 		return nil, err
 	}
 
-	next.rows = t.rows.CommitOnly()
-	next.members = t.members.CommitOnly()
+	next.rows = t.rows.commit()
+	next.members = t.members.commit()
 	return &Snapshot{st: s, pub: &next, history: newHistory(window, next.index)}, nil
 }
 
@@ -166,7 +166,7 @@ func (t trees) addRows(rows []Row, index uint64) error {
 // memoryTables yields the rows of the tables that are not on disk.
 func (p *published) memoryTables() iter.Seq[*record] {
 	return func(yield func(*record) bool) {
-		for e := range entries(p.rows, nil) {
+		for e := range p.rows.entries(nil) {
 			if e.value != nil && !p.layout.hasTable(e.value.table) && !yield(e.value) {
 				return
 			}

@@ -8,7 +8,6 @@ import (
 	"os"
 	"runtime"
 	"slices"
-
 	"sync/atomic"
 )
 
@@ -147,11 +146,11 @@ const evictStep = 512
 func (s *Store) evict(w *writes, disk *diskView) {
 	s.amend(func(next *published) { next.disk = disk })
 	for some := range slices.Chunk(w.members, evictStep) {
-		s.amend(func(next *published) { next.members = without(next.members, some) })
+		s.amend(func(next *published) { next.members = next.members.without(some) })
 	}
 
 	for some := range slices.Chunk(w.rows, evictStep) {
-		s.amend(func(next *published) { next.rows = without(next.rows, some) })
+		s.amend(func(next *published) { next.rows = next.rows.without(some) })
 	}
 }
 
@@ -166,13 +165,13 @@ func (p *published) writeBuffer() *writes {
 	w := &writes{}
 	for _, table := range p.layout.tables() {
 		prefix := []byte(table + sep)
-		for e := range entries(p.members, prefix) {
+		for e := range p.members.entries(prefix) {
 			if e.value == "" || !p.staysInMemory(table, e.value) {
 				w.members = append(w.members, e)
 			}
 		}
 
-		for e := range entries(p.rows, prefix) {
+		for e := range p.rows.entries(prefix) {
 			if e.value == nil || p.layout.hasRow(e.value) {
 				w.rows = append(w.rows, e)
 			}
@@ -184,7 +183,7 @@ func (p *published) writeBuffer() *writes {
 
 // staysInMemory reports whether a row is in the trees and must not be flushed, because it is in an open range.
 func (p *published) staysInMemory(table, key string) bool {
-	rec, _ := p.rows.Get(treeKey(nil, table, key))
+	rec, _ := p.rows.get(table, key)
 	return rec != nil && !p.layout.hasRow(rec)
 }
 

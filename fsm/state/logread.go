@@ -7,8 +7,6 @@ import (
 	"math"
 	"slices"
 	"time"
-
-	"github.com/klauspost/compress/zstd"
 )
 
 var errCutRecord = fmt.Errorf("%w: a record of a log is cut", ErrDecode)
@@ -201,7 +199,7 @@ func decodeChunkHead(value []byte) (*chunk, error) {
 // decodeChunk decodes a row of a stored log, such as an audit log, decompresses it if necessary, and checks that all
 // its records are intact. For an open row (the one that receives new records), whose header has no record count or time
 // span, it computes them from the records. dec may be nil if the row is not compressed. Errors wrap ErrDecode.
-func decodeChunk(value []byte, dec *zstd.Decoder) (*chunk, error) {
+func decodeChunk(value []byte, dec decompressor) (*chunk, error) {
 	c, err := decodeChunkHead(value)
 	if err != nil {
 		return nil, err
@@ -245,7 +243,7 @@ func decodeChunk(value []byte, dec *zstd.Decoder) (*chunk, error) {
 }
 
 // decompress replaces the chunk's compressed body with the records that it contains.
-func (c *chunk) decompress(dec *zstd.Decoder) error {
+func (c *chunk) decompress(dec decompressor) error {
 	if dec == nil {
 		return fmt.Errorf("%w: an open row of a log is compressed", ErrDecode)
 	}

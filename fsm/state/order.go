@@ -30,7 +30,7 @@ func InOrder[T any, P rowPtr[T]](r Reader, all, prefix, after string) iter.Seq[*
 		})
 		disk.lower = append([]byte{diskMember}, first...)
 		memory := func(yield func(entry[string]) bool) {
-			for e := range entries(v.pub.members, names) {
+			for e := range v.pub.members.entries(names) {
 				if bytes.Compare(e.key, first) >= 0 && !yield(e) {
 					return
 				}

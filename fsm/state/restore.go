@@ -6,8 +6,6 @@ import (
 	"io"
 	"maps"
 	"slices"
-
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
 )
 
 // Restore replaces the whole state with a snapshot and wakes all watchers. Only the goroutine that applies the log may
@@ -68,7 +66,7 @@ func (s *Store) Restore(r io.Reader) error {
 type builder struct {
 	st      *Store
 	next    published
-	rows    *iradix.Txn[*record]
+	rows    treeChange[*record]
 	members *memberLoader
 	left    [][]byte // keys of the tombstones in the tree of members
 	stored  map[string]int64
@@ -78,7 +76,7 @@ func (s *Store) newBuilder() *builder {
 	return &builder{
 		st:      s,
 		next:    published{layout: s.layout},
-		rows:    iradix.New[*record]().Txn(),
+		rows:    newTree[*record]().change(),
 		members: newMemberLoader(),
 		stored:  map[string]int64{},
 	}
@@ -86,7 +84,7 @@ func (s *Store) newBuilder() *builder {
 
 // insert adds a row to the trees.
 func (b *builder) insert(rec *record) {
-	b.rows.Insert(treeKey(nil, rec.table, rec.key), rec)
+	b.rows.insert(treeKey(nil, rec.table, rec.key), rec)
 	b.members.add(rec)
 }
 
@@ -107,7 +105,7 @@ func (b *builder) end(l *loader, err error) error {
 
 	// These tombstones hide entries on disk for rows that have left a range.
 	for _, key := range b.left {
-		members.Insert(key, "")
+		members.insert(key, "")
 	}
 
 	next.index = l.info.Index
@@ -117,8 +115,8 @@ func (b *builder) end(l *loader, err error) error {
 	next.schema = l.info.Schema
 	next.ring = l.ring
 	next.restores = s.pub.Load().restores + 1
-	next.rows = b.rows.CommitOnly()
-	next.members = members.CommitOnly()
+	next.rows = b.rows.commit()
+	next.members = members.commit()
 
 	// A running flush would attach the old database to the new state.
 	s.waitForFlush()
@@ -137,13 +135,13 @@ func (b *builder) end(l *loader, err error) error {
 type memberLoader struct {
 	batch   []*record
 	batches chan []*record
-	done    chan *iradix.Txn[string]
+	done    chan treeChange[string]
 }
 
 func newMemberLoader() *memberLoader {
-	m := &memberLoader{batches: make(chan []*record, 4), done: make(chan *iradix.Txn[string], 1)}
+	m := &memberLoader{batches: make(chan []*record, 4), done: make(chan treeChange[string], 1)}
 	go func() {
-		txn := iradix.New[string]().Txn()
+		txn := newTree[string]().change()
 		for batch := range m.batches {
 			members := map[string]string{}
 			for _, rec := range batch {
@@ -153,7 +151,7 @@ func newMemberLoader() *memberLoader {
 			}
 
 			for _, k := range slices.Sorted(maps.Keys(members)) {
-				txn.Insert([]byte(k), members[k])
+				txn.insert([]byte(k), members[k])
 			}
 		}
 
@@ -171,7 +169,7 @@ func (m *memberLoader) add(rec *record) {
 	}
 }
 
-func (m *memberLoader) end() *iradix.Txn[string] {
+func (m *memberLoader) end() treeChange[string] {
 	m.batches <- m.batch
 	close(m.batches)
 	return <-m.done

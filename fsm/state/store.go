@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/muster-hq/muster/fsm/seal"
@@ -60,8 +59,8 @@ type Store struct {
 	onRead   atomic.Pointer[func(table string, n int)]
 	watchers watchers
 	locks    lockQueues
-	enc      *zstd.Encoder // compresses contents; safe for concurrent EncodeAll
-	dec      *zstd.Decoder
+	enc      compressor
+	dec      decompressor
 
 	usage       storageUsage
 	growthLimit atomic.Pointer[growthLimit] // nil while the disks have room
@@ -72,13 +71,32 @@ type Store struct {
 
 	layout    layout // nil without a directory
 	databases *databases
-	decoded   *sync.Map // decodedKey -> weak pointer: see DecodedContent
-	cache     Cache     // see NodeCache
+	decoded   syncMap // decodedKey -> weak pointer: see DecodedContent
+	cache     Cache   // see NodeCache
 
 	historyMu sync.RWMutex // held for writing while a batch is open, and to replace pub
 	history   *history
 	flusher   flusher
 }
+
+// These interfaces hide types that contain generic types from the packages that import this one: see tree. All of them
+// are safe for concurrent use.
+type (
+	compressor interface {
+		EncodeAll(src, dst []byte) []byte
+		MaxEncodedSize(size int) int
+	}
+
+	decompressor interface {
+		DecodeAll(src, dst []byte) ([]byte, error)
+	}
+
+	syncMap interface {
+		Load(key any) (value any, ok bool)
+		Store(key, value any)
+		CompareAndDelete(key, old any) (deleted bool)
+	}
+)
 
 // NewStore returns an empty store, using defaults for the zero fields of o. It deletes whatever o.Dir contains, because
 // the state is always rebuilt from a checkpoint or a snapshot and the raft log. The caller must Close a store that has
@@ -114,7 +132,7 @@ func NewStore(o Options) (*Store, error) {
 		tables:    o.Tables,
 		version:   o.Version,
 		maxSchema: o.MaxSchema,
-		keys:      keyCache{ring: o.Keys},
+		keys:      keyCache{ring: o.Keys, unwrapped: map[string]*seal.DataKey{}},
 	}
 
 	if s.tables == nil {
@@ -129,8 +147,8 @@ func NewStore(o Options) (*Store, error) {
 		layout:  s.layout,
 		schema:  firstSchema,
 		ring:    ring{limit: o.EventBytes},
-		rows:    iradix.New[*record](),
-		members: iradix.New[string](),
+		rows:    newTree[*record](),
+		members: newTree[string](),
 		next:    make(chan struct{}),
 	})
 

@@ -7,8 +7,6 @@ import (
 	"math"
 	"slices"
 	"strings"
-
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
 )
 
 // published is the state that readers see. It never changes: the goroutine that applies the log replaces it as a whole.
@@ -21,9 +19,9 @@ type published struct {
 	// schema is the cluster's schema, ring holds the latest events.
 	schema  uint32
 	ring    ring
-	rows    *iradix.Tree[*record] // by table and key; nil is a tombstone
-	members *iradix.Tree[string]  // keys of rows, by table, range and key; "" is a tombstone
-	next    chan struct{}         // closed when a newer state is published
+	rows    tree[*record] // by table and key; nil is a tombstone
+	members tree[string]  // keys of rows, by table, range and key; "" is a tombstone
+	next    chan struct{} // closed when a newer state is published
 	// Entries that are not in the trees are read from disk if the layout puts them there.
 	layout   layout
 	disk     *diskView
@@ -46,8 +44,7 @@ func treeKey(b []byte, names ...string) []byte {
 // row returns a row, or nil. Like all reads of a published state that return no error, it panics with corrupt if the
 // disk fails: a row that cannot be read must never be taken for absent.
 func (p *published) row(table, key string) *record {
-	var buf [128]byte
-	rec, ok := p.rows.Get(treeKey(buf[:0], table, key))
+	rec, ok := p.rows.get(table, key)
 	if ok || p.disk == nil || !p.layout.hasTable(table) {
 		return rec
 	}
@@ -66,15 +63,7 @@ func (p *published) keys(table, rng string, max int) []string {
 		return p.mergedKeys(table, rng, max)
 	}
 
-	var buf [128]byte
-	it := p.members.Root().Iterator()
-	it.SeekPrefix(treeKey(buf[:0], table, rng, ""))
-	var out []string
-	for _, key, ok := it.Next(); ok && len(out) < max; _, key, ok = it.Next() {
-		out = append(out, key)
-	}
-
-	return out
+	return p.members.values(table, rng, max)
 }
 
 // mergedKeys is like keys, for a range that may have tombstones and members on disk.
@@ -83,7 +72,7 @@ func (p *published) mergedKeys(table, rng string, max int) (out []string) {
 	disk := newCursor(p.disk, diskMember, prefix, func(key, _ []byte) (string, error) {
 		return string(key[len(prefix):]), nil
 	})
-	err := merged(entries(p.members, prefix), disk, func(key string) bool {
+	err := merged(p.members.entries(prefix), disk, func(key string) bool {
 		if len(out) < max {
 			out = append(out, key)
 		}
@@ -116,26 +105,13 @@ func (p *published) each(prefix string, f func(*record) error) (err error) {
 		disk = nil
 	}
 
-	failed := merged(entries(p.rows, []byte(prefix)),
+	failed := merged(p.rows.entries([]byte(prefix)),
 		newCursor(disk, diskRow, []byte(prefix), decodeDiskRow), func(rec *record) bool {
 			err = f(rec)
 			return err == nil
 		})
 
 	return cmp.Or(failed, err)
-}
-
-// entries yields the entries of a tree whose keys begin with prefix, including tombstones.
-func entries[T comparable](tree *iradix.Tree[T], prefix []byte) iter.Seq[entry[T]] {
-	return func(yield func(entry[T]) bool) {
-		it := tree.Root().Iterator()
-		it.SeekPrefix(prefix)
-		for key, value, ok := it.Next(); ok; key, value, ok = it.Next() {
-			if !yield(entry[T]{key, value}) {
-				return
-			}
-		}
-	}
 }
 
 // merged calls f with the values in memory and on disk in their order, until f returns false.
@@ -150,26 +126,14 @@ func merged[T comparable](memory iter.Seq[entry[T]], disk *cursor[T], f func(T) 
 	return err
 }
 
-// without returns a copy of tree without the given entries. It keeps an entry whose value has changed.
-func without[T comparable](tree *iradix.Tree[T], some []entry[T]) *iradix.Tree[T] {
-	txn := tree.Txn()
-	for _, e := range some {
-		if value, ok := txn.Get(e.key); ok && value == e.value {
-			txn.Delete(e.key)
-		}
-	}
-
-	return txn.CommitOnly()
-}
-
 // trees is a mutable copy of a published state's two trees, which hold the rows and the members of each range.
 type trees struct {
-	rows    *iradix.Txn[*record]
-	members *iradix.Txn[string]
+	rows    treeChange[*record]
+	members treeChange[string]
 	layout  layout
 }
 
-func (p *published) change() trees { return trees{p.rows.Txn(), p.members.Txn(), p.layout} }
+func (p *published) change() trees { return trees{p.rows.change(), p.members.change(), p.layout} }
 
 // replace replaces the row old with rec in both trees: the one of rows, and the one that lists the members of each
 // range. A nil old creates the row, and a nil rec deletes it. An entry that may be on disk, or on its way there, is
@@ -184,31 +148,31 @@ func (t trees) replace(old, rec *record) (buffered int64) {
 			case rec.in(rng):
 			// The range is kept on disk, so leave a tombstone, which is the empty string.
 			case t.layout.hasRange(old.table, rng):
-				t.members.Insert(treeKey(nil, old.table, rng, old.key), "")
+				t.members.insert(treeKey(nil, old.table, rng, old.key), "")
 				buffered += entryCost
 			default:
-				t.members.Delete(treeKey(nil, old.table, rng, old.key))
+				t.members.delete(treeKey(nil, old.table, rng, old.key))
 			}
 		}
 	}
 
 	if rec == nil {
 		if t.layout.hasTable(old.table) {
-			t.rows.Insert(treeKey(nil, old.table, old.key), nil)
+			t.rows.insert(treeKey(nil, old.table, old.key), nil)
 			return buffered + entryCost + old.size()
 		}
 
-		t.rows.Delete(treeKey(nil, old.table, old.key))
+		t.rows.delete(treeKey(nil, old.table, old.key))
 		return 0
 	}
 
 	for _, rng := range rec.ranges {
 		if !old.in(rng) {
-			t.members.Insert(treeKey(nil, rec.table, rng, rec.key), rec.key)
+			t.members.insert(treeKey(nil, rec.table, rng, rec.key), rec.key)
 		}
 	}
 
-	t.rows.Insert(treeKey(nil, rec.table, rec.key), rec)
+	t.rows.insert(treeKey(nil, rec.table, rec.key), rec)
 	if t.layout.hasRow(rec) {
 		buffered += rec.cost()
 	}
