@@ -156,7 +156,7 @@ func (c *RevisionChanges) liveVersion(r state.Reader, name state.RowName) liveVe
 	}
 
 	place, _ := lookup.PlaceOf(row, r)
-	version := liveVersion{name: place.Path, text: toYAML(fields), files: map[string]fileContent{}}
+	version := liveVersion{name: place.Path, text: ToYAML(fields), files: map[string]fileContent{}}
 	if templated, ok := row.(model.TemplatedRow); ok {
 		for _, file := range *templated.FileList() {
 			version.files[file.Name] = fileContent{file.Name, templated.State().Files[file.Name].Content}

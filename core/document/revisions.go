@@ -241,8 +241,8 @@ func actionBetween(existed, exists bool) string {
 // version may be nil.
 func (c *RevisionChanges) compareRows(name string, old, current state.Row) []model.RevisionObject {
 	object := model.RevisionObject{Name: name, Action: actionBetween(old != nil, current != nil)}
-	oldText := toYAML(c.fields(c.before, old, current))
-	text := toYAML(c.fields(c.after, current, old))
+	oldText := ToYAML(c.fields(c.before, old, current))
+	text := ToYAML(c.fields(c.after, current, old))
 	c.compareTexts(&object, oldText, text)
 	if object.Note == "" && bytes.Contains(slices.Concat(oldText, text), []byte(model.MaskText)) {
 		object.Note = secretNote
@@ -496,8 +496,8 @@ func isEmpty(value any) bool {
 	return value == nil || value == ""
 }
 
-// toYAML returns fields as YAML with sorted keys. It omits empty fields, except for a setting's value.
-func toYAML(fields map[string]any) []byte {
+// ToYAML returns fields as YAML with sorted keys. It omits empty fields, except for a setting's value.
+func ToYAML(fields map[string]any) []byte {
 	// The YAML decoder could read this too, but it compares each key of an object with all the others.
 	var decoded map[string]any
 	if err := exactjson.Decode(model.ToJSON(fields), &decoded); err != nil {

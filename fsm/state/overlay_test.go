@@ -4,27 +4,31 @@ import (
 	"bytes"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
 
+func organizationTable() state.TableDef {
+	return state.Define(state.TableOptions[model.OrganizationRow]{})
+}
+
 func organizationsOf(r state.Reader) string {
-	names := ""
-	for _, o := range lookup.Organizations(r) {
-		names += o.Name + " "
+	var names []string
+	for _, o := range state.List[model.OrganizationRow](r, model.AllOrganizations) {
+		names = append(names, o.Name+" ")
 	}
 
-	return names
+	slices.Sort(names)
+	return strings.Join(names, "")
 }
 
 // TestOverlayShowsEarlierRowsOverLaterState checks that changes of later transactions are kept.
 func TestOverlayShowsEarlierRowsOverLaterState(t *testing.T) {
-	db := statetest.New(t, orchestrate.Tables()...)
+	db := statetest.New(t, organizationTable())
 	put := func(tx *state.Tx, id, name string) error {
 		return state.Put(tx, &model.OrganizationRow{ID: id, Name: name})
 	}
@@ -77,8 +81,8 @@ func TestOverlayShowsEarlierRowsOverLaterState(t *testing.T) {
 		}
 	}
 
-	if _, err := lookup.OrganizationByName(past, "zwei"); model.CodeOf(err) != model.NotFound {
-		t.Errorf("the new name is in the past: %v", err)
+	if o, ok := state.Find[model.OrganizationRow](past, model.OrganizationNamed("zwei")); ok {
+		t.Errorf("the new name is in the past: %v", o)
 	}
 }
 
@@ -115,7 +119,7 @@ func overlayOf(t *testing.T, base state.Reader, encoded []byte) state.Reader {
 }
 
 func TestAtomicDiscardsOnlyTheWritesThatFailed(t *testing.T) {
-	db := statetest.New(t, orchestrate.Tables()...)
+	db := statetest.New(t, organizationTable())
 	err := db.Inject(func(tx *state.Tx) error {
 		put := func(id, name string) error { return state.Put(tx, &model.OrganizationRow{ID: id, Name: name}) }
 		kept := tx.Atomic(func() error { return put("1", "one") })

@@ -8,13 +8,13 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// maxCause is the maximum length, in bytes, of an agent's guess at what caused drift.
-const maxCause = 400
+// MaxCause is the maximum length, in bytes, of an agent's guess at what caused drift.
+const MaxCause = 400
 
-// cleanCause returns an agent's text as one short line without control characters, since it appears in logs, mails and
+// CleanCause returns an agent's text as one short line without control characters, since it appears in logs, mails and
 // terminals.
-func cleanCause(text string) string {
-	words := strings.FieldsFunc(model.CutText(text, maxCause), func(r rune) bool { return !unicode.IsPrint(r) })
+func CleanCause(text string) string {
+	words := strings.FieldsFunc(model.CutText(text, MaxCause), func(r rune) bool { return !unicode.IsPrint(r) })
 	return strings.Join(words, " ")
 }
 

@@ -1,14 +1,16 @@
-package agents
+package agents_test
 
 import (
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/core/host/agents"
 )
 
 func TestCauseOfHostileAgentIsOneShortLine(t *testing.T) {
 	t.Parallel()
-	got := cleanCause("a\r\nb\x1b\u202e" + strings.Repeat("é", maxCause))
-	if !strings.HasPrefix(got, "a b é") || !strings.HasSuffix(got, "é") || len(got) > maxCause {
+	got := agents.CleanCause("a\r\nb\x1b\u202e" + strings.Repeat("é", agents.MaxCause))
+	if !strings.HasPrefix(got, "a b é") || !strings.HasSuffix(got, "é") || len(got) > agents.MaxCause {
 		t.Errorf("cleanCause = %q", got)
 	}
 }

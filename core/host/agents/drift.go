@@ -142,7 +142,7 @@ func fillDriftRow(tx *state.Tx, row *model.DriftRow, o Observation, by *model.Al
 	if o.Correction.Hindered() {
 		masked := plan.MaskTexts(tx.Untracked(), row.HostID, Truncate(o.Correction.Error, plan.MaxMasked))[0]
 		row.Correction = o.Correction
-		row.Correction.Error = cleanCause(masked)
+		row.Correction.Error = CleanCause(masked)
 	}
 
 	hideOutput(tx, row)

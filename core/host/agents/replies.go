@@ -313,6 +313,6 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits DriftLimits
 		o.Observed = plan.MaskState(tx.Untracked(), a.HostID, o.Observed)
 	}
 
-	o.Cause = cleanCause(o.Cause)
+	o.Cause = CleanCause(o.Cause)
 	return putDrift(tx, a.HostID, o, mark, limits)
 }

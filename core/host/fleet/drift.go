@@ -84,12 +84,12 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 		}
 	}
 
-	all := make([]placed[[]finding], 0, len(groups))
+	all := make([]Placed[[]finding], 0, len(groups))
 	for group, findings := range groups {
-		all = append(all, placed[[]finding]{driftSortValue(order, group, findings), group, findings})
+		all = append(all, Placed[[]finding]{driftSortValue(order, group, findings), group, findings})
 	}
 
-	shown, next := page(all, req)
+	shown, next := Paginate(all, req)
 	for _, findings := range shown {
 		list.Items = append(list.Items, s.describeDrift(by, findings))
 	}

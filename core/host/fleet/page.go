@@ -18,36 +18,36 @@ type PageRequest struct {
 	Limit  int
 }
 
-// placed is an item with its sort position. Items are sorted by value and then by name, which is unique.
-type placed[T any] struct {
-	value, name string
-	item        T
+// Placed is an item with its sort position. Items are sorted by value and then by name, which is unique.
+type Placed[T any] struct {
+	Value, Name string
+	Item        T
 }
 
-// page sorts the items and returns the page that req asks for. If more items follow, next is the cursor for the next
+// Paginate sorts the items and returns the page that req asks for. If more items follow, next is the cursor for the next
 // page. It overwrites all.
 //
 // The cursor contains the sort position of the last item, so adding or deleting items does not shift the others. An
 // item whose sort value changes between two requests can be skipped or repeated, so a caller that needs every item
 // sorts by name.
-func page[T any](all []placed[T], req PageRequest) (items []T, next string) {
+func Paginate[T any](all []Placed[T], req PageRequest) (items []T, next string) {
 	sign := 1
 	if strings.HasPrefix(req.Sort, "-") {
 		sign = -1
 	}
 
-	compare := func(a, b placed[T]) int {
-		if order := strings.Compare(a.value, b.value); order != 0 {
+	compare := func(a, b Placed[T]) int {
+		if order := strings.Compare(a.Value, b.Value); order != 0 {
 			return sign * order
 		}
 
-		return strings.Compare(a.name, b.name)
+		return strings.Compare(a.Name, b.Name)
 	}
 
 	// A cursor consists of the last sort value, a NUL, and the last name. It is empty for the first page.
 	if value, name, ok := strings.Cut(req.After, "\x00"); ok {
-		last := placed[T]{value: value, name: name}
-		all = slices.DeleteFunc(all, func(p placed[T]) bool { return compare(p, last) <= 0 })
+		last := Placed[T]{Value: value, Name: name}
+		all = slices.DeleteFunc(all, func(p Placed[T]) bool { return compare(p, last) <= 0 })
 	}
 
 	offset := min(req.Offset, len(all))
@@ -55,12 +55,12 @@ func page[T any](all []placed[T], req PageRequest) (items []T, next string) {
 	if len(all) > offset+req.Limit {
 		all = all[:offset+req.Limit]
 		last := all[len(all)-1]
-		next = last.value + "\x00" + last.name
+		next = last.Value + "\x00" + last.Name
 	}
 
 	items = make([]T, len(all)-offset)
 	for i := range items {
-		items[i] = all[offset+i].item
+		items[i] = all[offset+i].Item
 	}
 
 	return items, next
@@ -95,12 +95,12 @@ func (s *Selection) Page(req PageRequest) (hosts []*Host, next string, err error
 		return nil, "", model.Errorf(model.Invalid, "sort: %v", err)
 	}
 
-	all := make([]placed[*Host], len(s.Hosts))
+	all := make([]Placed[*Host], len(s.Hosts))
 	for i, h := range s.Hosts {
-		all[i] = placed[*Host]{value(h), h.sortName, h}
+		all[i] = Placed[*Host]{value(h), h.sortName, h}
 	}
 
-	hosts, next = page(all, req)
+	hosts, next = Paginate(all, req)
 	return hosts, next, s.matcher.checkWork()
 }
 

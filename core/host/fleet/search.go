@@ -23,7 +23,7 @@ const (
 type search struct {
 	*matcher
 	words []string
-	found []placed[*model.SearchResult]
+	found []Placed[*model.SearchResult]
 }
 
 // Search finds the organization's hosts, other objects, settings, files and parameters that contain all words of text,
@@ -66,7 +66,7 @@ func (f *Fleet) Search(
 	}
 
 	total = len(s.found)
-	results, next = page(s.found, req)
+	results, next = Paginate(s.found, req)
 	return results, total, next, s.checkWork()
 }
 
@@ -97,7 +97,7 @@ func (s *search) add(r model.SearchResult) {
 		rank++
 	}
 
-	s.found = append(s.found, placed[*model.SearchResult]{strconv.Itoa(rank) + name, r.Path, &r})
+	s.found = append(s.found, Placed[*model.SearchResult]{strconv.Itoa(rank) + name, r.Path, &r})
 }
 
 // addObject adds the search results for one of the organization's objects: the object itself, its settings, and its

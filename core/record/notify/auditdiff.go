@@ -59,8 +59,8 @@ func (d *differ) diff(path string, before, after json.RawMessage, secret bool) {
 
 	d.fields = append(d.fields, model.AuditField{
 		Field:  path,
-		Before: shownValue(before, secret),
-		After:  shownValue(after, secret),
+		Before: ShownValue(before, secret),
+		After:  ShownValue(after, secret),
 	})
 }
 
@@ -204,9 +204,9 @@ func isDigest(v json.RawMessage) bool {
 	return len(v) == 66 && v[0] == '"' && len(bytes.Trim(v[1:65], "0123456789abcdef")) == 0
 }
 
-// shownValue returns a value as an audit record shows it, with secrets masked and long values truncated. Absent and
+// ShownValue returns a value as an audit record shows it, with secrets masked and long values truncated. Absent and
 // empty values are shown as they are, even if they are secret.
-func shownValue(raw json.RawMessage, secret bool) json.RawMessage {
+func ShownValue(raw json.RawMessage, secret bool) json.RawMessage {
 	if raw == nil || string(raw) == "null" || string(raw) == `""` {
 		return raw
 	}

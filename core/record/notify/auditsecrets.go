@@ -52,8 +52,8 @@ func MaskLaterSecrets(rec *model.AuditRecord, secretKeys func() map[string]bool)
 				continue
 			}
 
-			change.Fields[i].Before = shownValue(field.Before, true)
-			change.Fields[i].After = shownValue(field.After, true)
+			change.Fields[i].Before = ShownValue(field.Before, true)
+			change.Fields[i].After = ShownValue(field.After, true)
 			hasMasked = true
 		}
 	}

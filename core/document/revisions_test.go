@@ -1,10 +1,12 @@
-package document
+package document_test
 
 import (
 	"bytes"
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/muster-hq/muster/core/document"
 )
 
 // Comparing each key with all the others would take minutes.
@@ -17,7 +19,7 @@ func TestObjectWithManyKeysIsConvertedInLinearTime(t *testing.T) {
 	}
 
 	start := time.Now()
-	text := toYAML(map[string]any{"value": value})
+	text := document.ToYAML(map[string]any{"value": value})
 	if elapsed := time.Since(start); bytes.Count(text, []byte("\n")) != keys+1 || elapsed > 30*time.Second {
 		t.Errorf("%d bytes took %s", len(text), elapsed)
 	}

@@ -1,4 +1,4 @@
-package notify
+package notify_test
 
 import (
 	"encoding/json"
@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/core/record/notify"
 )
 
 // Long values are cut, and passwords in URLs masked before that.
@@ -29,11 +30,11 @@ func TestShownValue(t *testing.T) {
 			cut(`"`+long[:230]+`http://me:********@host/`+"x", 1000+230+26)},
 		{`"` + long[:250] + `http://me:hiddenhiddenhidden@host/` + long + `"`, cut(`"`+long[:250]+`http:`, 1000+250+26)},
 	} {
-		if got := string(shownValue(json.RawMessage(c.value), false)); got != c.want {
+		if got := string(notify.ShownValue(json.RawMessage(c.value), false)); got != c.want {
 			t.Errorf("%.60s is shown as %s in place of %s", c.value, got, c.want)
 		}
 
-		if got := string(shownValue(json.RawMessage(c.value), true)); len(c.value) > 4 && got != lookup.Mask {
+		if got := string(notify.ShownValue(json.RawMessage(c.value), true)); len(c.value) > 4 && got != lookup.Mask {
 			t.Errorf("%.60s is shown as %s where it is secret", c.value, got)
 		}
 	}

@@ -1,15 +1,17 @@
-package fleet
+package fleet_test
 
 import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
 	"testing"
+
+	"github.com/muster-hq/muster/core/host/fleet"
 )
 
-func numberedItems(count int) (all []placed[int]) {
+func numberedItems(count int) (all []fleet.Placed[int]) {
 	for i := range count {
-		all = append(all, placed[int]{strconv.Itoa(i % 7), strconv.Itoa(i), i})
+		all = append(all, fleet.Placed[int]{Value: strconv.Itoa(i % 7), Name: strconv.Itoa(i), Item: i})
 	}
 
 	return all
@@ -22,16 +24,16 @@ func TestItemsThatKeepTheirPlaceAreReturnedOnce(t *testing.T) {
 		all := numberedItems(200)
 		seen := map[int]int{}
 		moved := map[int]bool{}
-		req := PageRequest{Sort: []string{"", "-"}[seed%2], Limit: 1 + r.IntN(40)}
+		req := fleet.PageRequest{Sort: []string{"", "-"}[seed%2], Limit: 1 + r.IntN(40)}
 		for more := true; more; more = req.After != "" {
-			items, next := page(slices.Clone(all), req)
+			items, next := fleet.Paginate(slices.Clone(all), req)
 			req.After = next
 			for _, i := range items {
 				seen[i]++
 			}
 
 			i := r.IntN(len(all))
-			all[i].value = strconv.Itoa(r.IntN(7))
+			all[i].Value = strconv.Itoa(r.IntN(7))
 			moved[i] = true
 		}
 
@@ -47,18 +49,18 @@ func TestItemsThatKeepTheirPlaceAreReturnedOnce(t *testing.T) {
 func TestPagingContinuesAfterItemsLeaveTheList(t *testing.T) {
 	t.Parallel()
 	all := numberedItems(500)
-	first, next := page(slices.Clone(all), PageRequest{Limit: 200})
-	all = slices.DeleteFunc(all, func(p placed[int]) bool { return slices.Contains(first, p.item) })
-	if rest, _ := page(all, PageRequest{Limit: 500, After: next}); len(rest) != 300 {
+	first, next := fleet.Paginate(slices.Clone(all), fleet.PageRequest{Limit: 200})
+	all = slices.DeleteFunc(all, func(p fleet.Placed[int]) bool { return slices.Contains(first, p.Item) })
+	if rest, _ := fleet.Paginate(all, fleet.PageRequest{Limit: 500, After: next}); len(rest) != 300 {
 		t.Errorf("%d items follow", len(rest))
 	}
 }
 
 func FuzzPagePosition(f *testing.F) {
-	_, next := page(numberedItems(20), PageRequest{Limit: 3})
+	_, next := fleet.Paginate(numberedItems(20), fleet.PageRequest{Limit: 3})
 	f.Add(next)
 	f.Fuzz(func(t *testing.T, position string) {
-		if items, _ := page(numberedItems(20), PageRequest{Limit: 3, After: position}); len(items) > 3 {
+		if items, _ := fleet.Paginate(numberedItems(20), fleet.PageRequest{Limit: 3, After: position}); len(items) > 3 {
 			t.Errorf("%d items", len(items))
 		}
 	})

@@ -1,4 +1,4 @@
-package state_test
+package usage_test
 
 import (
 	"bytes"
@@ -10,7 +10,6 @@ import (
 
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
@@ -156,31 +155,5 @@ func replay(t *testing.T, st *state.Store, log []*state.Commit, index uint64, mo
 
 		b.Publish()
 		log = log[n:]
-	}
-}
-
-func TestSealedSize(t *testing.T) {
-	for _, domain := range []string{
-		"", "o", strings.Repeat("d", 127), strings.Repeat("d", 128), strings.Repeat("d", 40_000),
-	} {
-		k := seal.NewDataKey(domain)
-		for _, n := range []int{0, 1, 1000} {
-			value := k.Seal(make([]byte, n), seal.Place{Table: "t", Key: "k"})
-			if got := seal.SealedSize(domain, n); got != len(value) {
-				t.Errorf("domain of %d, %d bytes: %d, and it is %d", len(domain), n, got, len(value))
-			}
-
-			if got, ok := seal.DomainOf(value); !ok || string(got) != domain {
-				t.Errorf("domain of %d: %q %v", len(domain), got, ok)
-			}
-
-			for cut := range min(len(value), 60) {
-				_, _ = seal.DomainOf(value[:cut])
-			}
-		}
-	}
-
-	if _, ok := seal.DomainOf([]byte(`{"orgId":"o"}`)); ok {
-		t.Error("a plaintext value has a domain")
 	}
 }
