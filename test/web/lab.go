@@ -21,6 +21,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/muster-hq/muster/internal/testenv"
+	"github.com/muster-hq/muster/test/lab/production"
 )
 
 const repository = "../.."
@@ -30,6 +31,7 @@ type Lab struct {
 	browser func() (context.Context, error)
 
 	farmServer func() (dir string, err error) // builds the server for MUSTER_WEB_BALANCER
+	farms      sync.Map                       // the *Server of each testing.TB, with MUSTER_WEB_BALANCER
 
 	startShared sync.Once
 	shared      *Server
@@ -89,10 +91,15 @@ func (l *Lab) startBrowser() (context.Context, error) {
 		return nil, err
 	}
 
+	pin, err := production.KeyPin()
+	if err != nil {
+		return nil, err
+	}
+
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path),
 		chromedp.NoSandbox, chromedp.DisableGPU,
 		chromedp.WSURLReadTimeout(2*time.Minute), chromedp.Flag("disable-component-update", true),
-		chromedp.Flag("no-proxy-server", true), chromedp.IgnoreCertErrors,
+		chromedp.Flag("no-proxy-server", true), chromedp.Flag("ignore-certificate-errors-spki-list", pin),
 		chromedp.Flag("font-render-hinting", "none"), chromedp.Flag("host-resolver-rules", "MAP *.test 127.0.0.1"))
 	allocator, stop := chromedp.NewExecAllocator(context.Background(), options...)
 

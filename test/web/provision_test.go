@@ -3,6 +3,7 @@
 package web
 
 import (
+	"crypto/tls"
 	"fmt"
 	"net"
 	"net/http/httptest"
@@ -216,6 +217,9 @@ func TestScreenOfQEMUIsDrawnUnderThePolicy(t *testing.T) {
 
 	// A server with HTTPS sets cookies that the browser sends only over HTTPS.
 	if node.Scheme == "https" {
+		certificate, err := tls.LoadX509KeyPair(s.certificate, s.certificate+".key")
+		must(t, err)
+		proxy.TLS = &tls.Config{Certificates: []tls.Certificate{certificate}}
 		proxy.StartTLS()
 	} else {
 		proxy.Start()

@@ -45,9 +45,9 @@ func (l *Lab) Organization(t testing.TB, name string) *Server {
 	t.Helper()
 	bin := l.Bin(t)
 	if os.Getenv("MUSTER_WEB_BALANCER") != "" {
-		s := l.startFarm(t)
+		s := *l.farmOf(t)
 		s.CreateOrganization(name)
-		return s
+		return &s
 	}
 
 	l.startShared.Do(func() { l.shared, l.stopServer, l.sharedErr = l.startDev(bin) })
@@ -58,19 +58,25 @@ func (l *Lab) Organization(t testing.TB, name string) *Server {
 	return &s
 }
 
-// startFarm starts three nodes behind HAProxy for this test alone. They simulate machines like muster dev.
-func (l *Lab) startFarm(t testing.TB) *Server {
+// farmOf returns a test's own three nodes behind HAProxy, and starts them the first time. They simulate machines like
+// muster dev.
+func (l *Lab) farmOf(t testing.TB) *Server {
 	t.Helper()
+	if started, ok := l.farms.Load(t); ok {
+		return started.(*Server)
+	}
+
 	bin, err := l.farmServer()
 	must(t, err)
 
 	dir := t.TempDir()
 	s := l.Behind(t, farm.StartCluster(t, bin, filepath.Join(dir, "machines"), "--agent-packages", dir))
 	s.Dir = dir
+	l.farms.Store(t, s)
 	return s
 }
 
-// buildFarmServer builds the program for startFarm in a directory that Close removes.
+// buildFarmServer builds the program for farmOf in a directory that Close removes.
 func (l *Lab) buildFarmServer() (string, error) {
 	dir, err := os.MkdirTemp("", "muster-web")
 	if err != nil {

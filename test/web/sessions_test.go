@@ -166,9 +166,7 @@ func TestTerminalSaysWhyItEndsOrIsRefused(t *testing.T) {
 	wantAbsent(t, "the sessions of a user", p.Text(), "Play")
 
 	deployer := s.NewUser("shell-deployer", "{O}/groups/deployers")
-	other := *s
-	other.CreateOrganization("Other terminal")
-	outsider := other.NewUser("shell-outsider", "{O}/groups/admin")
+	outsider := lab.Organization(t, "Other terminal").NewUser("shell-outsider", "{O}/groups/admin")
 	for _, c := range []struct {
 		as     *Server
 		origin string

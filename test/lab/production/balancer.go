@@ -3,7 +3,6 @@ package production
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"io"
 	"log"
 	"net"
@@ -49,10 +48,8 @@ type Balancer struct {
 // ones. Without root or the proxy, StartBalancer skips the test, or fails it with CI=true.
 func StartBalancer(t testing.TB, proxy Proxy) *Balancer {
 	t.Helper()
-	for _, program := range []string{string(proxy), "openssl"} {
-		if _, err := exec.LookPath(program); err != nil {
-			guest.Skip(t, program+" is not installed (make setup installs it)")
-		}
+	if _, err := exec.LookPath(string(proxy)); err != nil {
+		guest.Skip(t, string(proxy)+" is not installed (make setup installs it)")
 	}
 
 	b := &Balancer{Network: guest.NewNetwork(t)}
@@ -98,31 +95,6 @@ func StartBalancer(t testing.TB, proxy Proxy) *Balancer {
 }
 
 func (b *Balancer) address() string { return net.JoinHostPort(b.Host.Address, "443") }
-
-// createCertificate creates one certificate for all hosts. It also covers the names that the install guide uses for
-// nginx, and the address from ExposeOnLoopback.
-func (b *Balancer) createCertificate(t testing.TB) {
-	t.Helper()
-	names := "DNS:n1.example.com,IP:127.0.0.1,IP:" + b.Host.Address
-	for _, host := range b.NodeHosts {
-		names += ",IP:" + host.Address
-	}
-
-	// HAProxy finds the key by this name.
-	b.CertificateFile = filepath.Join(t.TempDir(), "muster.crt")
-	b.keyFile = b.CertificateFile + ".key"
-	out, err := exec.Command("openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
-		"-subj", "/CN=muster", "-addext", "subjectAltName="+names, "-out", b.CertificateFile, "-keyout", b.keyFile,
-	).CombinedOutput()
-	if err != nil {
-		t.Fatalf("create a certificate: %v\n%s", err, out)
-	}
-
-	certificate, err := os.ReadFile(b.CertificateFile)
-	must(t, err)
-	b.tls = &tls.Config{RootCAs: x509.NewCertPool()}
-	b.tls.RootCAs.AppendCertsFromPEM(certificate)
-}
 
 func (b *Balancer) haproxyCommand(t testing.TB) []string {
 	return []string{
