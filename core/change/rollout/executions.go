@@ -217,7 +217,7 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 	if ro.InWaves() {
 		next = w.nextWave(r, s)
 	} else if rows := s.admitted(r, ready); len(rows) > 0 {
-		next = step{rollout: &ro, rows: rows, each: w.release}
+		next = step{rollout: &ro, rows: rows, each: w.startHost}
 	}
 
 	switch {

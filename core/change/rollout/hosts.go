@@ -16,10 +16,10 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// release starts a host's turn (its share of a rollout's work), or retries a failed host. decided is a copy of its row
-// as it was when the Runner chose the host. The host stays as it is if a gate (a maintenance window or a limit on
+// startHost starts a host's turn (its share of a rollout's work), or retries a failed host. decided is a copy of its
+// row as it was when the Runner chose the host. The host stays as it is if a gate (a maintenance window or a limit on
 // concurrent hosts) holds it back or if it no longer matches the reviewed plan.
-func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.RolloutHostRow) error {
+func (w World) startHost(tx *state.Tx, ro *model.RolloutRow, decided *model.RolloutHostRow) error {
 	// Ask the gates again, because other hosts may have started after the step was decided.
 	if !pacerIn(tx, ro).take(decided) {
 		return nil
@@ -74,7 +74,7 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 		return retryHost(tx, ro, row)
 	}
 
-	return w.releaseChanges(tx, ro, row)
+	return w.startChanges(tx, ro, row)
 }
 
 // retryHost starts another attempt to bring a failed host to its view.
@@ -144,12 +144,12 @@ func failedChangesOf(r state.Reader, row *model.RolloutHostRow) []*model.Change 
 	})
 }
 
-// releaseChanges starts a host's turn in a rollout, if its work consists of changes (lists of tasks for its agent) or
+// startChanges starts a host's turn in a rollout, if its work consists of changes (lists of tasks for its agent) or
 // of work for its platform's driver. It retries what has failed or runs the rollout's action, and then lets the host's
 // held changes go to its agent.
 //
 // If the work cannot start, the host ends as failed, skipped or canceled. That is not an error of the transaction.
-func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+func (w World) startChanges(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	held := slices.DeleteFunc(agents.ChangesOf(tx, row), func(c *model.Change) bool { return !isUnsent(c) })
 
 	// A retry of a retirement starts from the beginning, unless only the destruction of the machine is left.

@@ -70,7 +70,7 @@ func (w World) startHosts(r state.Reader, s status, ro *model.RolloutRow, rows [
 		return step{}
 	}
 
-	return step{rollout: ro, rows: rows, each: w.release}
+	return step{rollout: ro, rows: rows, each: w.startHost}
 }
 
 func markLeaving(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {

@@ -109,7 +109,7 @@ func (w World) nextWork(r state.Reader, s status) step {
 	// Without waves, start every pending host that the maintenance windows and limits on concurrent hosts allow.
 	if rows := s.admitted(r, s.in(model.RolloutPending)); len(rows) > 0 && ro.Halt == "" {
 		ro.Concurrency = s.concurrency()
-		return step{rollout: &ro, rows: rows, each: w.release}
+		return step{rollout: &ro, rows: rows, each: w.startHost}
 	}
 
 	return step{}
