@@ -143,7 +143,7 @@ func (r *editRig) request(o operation) bool {
 	case "dismiss":
 		w.Do(func(tx *state.Tx) error { return delivery.DeleteChanges(tx, w.Org, w.HostID, true) })
 	case "reapply":
-		w.Rebuild()
+		w.Reapply()
 	case "restart":
 		w.Must(r.agent.Close())
 		r.start()

@@ -112,7 +112,7 @@ func TestKeptContentIsWrittenOnlyIfMissingAndSurvivesUninstall(t *testing.T) {
 		r.expectFacts("/etc/found.conf: old", "/etc/used: first")
 		r.w.Must(os.WriteFile(r.root+"/etc/found.conf", []byte("data"), 0))
 		r.w.Must(os.WriteFile(r.root+"/etc/used", []byte("data"), 0))
-		r.w.Rebuild()
+		r.w.Reapply()
 		r.work()
 		r.uninstallTemplate(false)
 		r.expectFacts("/etc/found.conf: data", "/etc/used: data", "!/etc/unused")
@@ -130,7 +130,7 @@ func TestRefusedContentKeepsOldFileAndHandlerRunsAfterTheRepair(t *testing.T) {
 				{"name": "main", "path": "/main", "content": "${conf.workers}", "validate": ["grep", "-qx", "[0-9]*", "%s"]}],
 			"resources": [{"collection": "commands", "name": "load", "attributes": {"run": "echo \"=$(cat site || true)\" >>loaded"}}],
 			"handlers": [{"on": ["file://site"], "do": [{"action": "execute", "resource": "resource://commands/load"}]}]`)
-		r.w.Rebuild()
+		r.w.Reapply()
 		r.work()
 		r.expectFacts("/loaded: =a", "!/loaded: =a (again)")
 		r.set("conf", `{"site": "b", "workers": "many"}`)
@@ -216,7 +216,7 @@ func TestHandlersFollowTreesAndEntriesOnlyWhenTheyChange(t *testing.T) {
 		r.set("keys", `{"k": 1}`)
 		upload("a", "2", "in/b", "2")
 		upload("a", "2")
-		r.w.Rebuild()
+		r.w.Reapply()
 		r.work()
 		r.expectFacts("/tree.log: xxx", "/ini.log: xx")
 	})

@@ -83,11 +83,11 @@ func (w *Synced) Expect(want string) {
 	}
 }
 
-// Rebuild queues a change that applies the host's entire desired state.
-func (w *Synced) Rebuild() {
+// Reapply queues a change that applies the host's entire desired state.
+func (w *Synced) Reapply() {
 	w.T.Helper()
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.Rebuild(tx, w.Org, w.HostID)
+		_, err := orchestrate.Reapply(tx, w.Org, w.HostID)
 		return err
 	})
 }
@@ -95,7 +95,7 @@ func (w *Synced) Rebuild() {
 // Repair applies the host's entire desired state, and expects the host to be in sync afterwards.
 func (w *Synced) Repair() {
 	w.T.Helper()
-	w.Rebuild()
+	w.Reapply()
 	w.Finish(w.HostID)
 	w.Expect(InSync)
 }

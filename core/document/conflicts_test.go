@@ -30,7 +30,7 @@ func TestHostIsNotInSyncWhileTwoApplicationsContradictEachOther(t *testing.T) {
 		{s.SetTemplate("other"), model.SyncNotApplied},
 		{uninstall, model.InSync},
 		{s.Install(h, "rival"), model.SyncNotApplied},
-		{func(tx *state.Tx) error { return coretest.Err(orchestrate.Rebuild(tx, s.Org, h)) }, model.SyncNotApplied},
+		{func(tx *state.Tx) error { return coretest.Err(orchestrate.Reapply(tx, s.Org, h)) }, model.SyncNotApplied},
 	} {
 		s.Do(c.write)
 		s.Settle()

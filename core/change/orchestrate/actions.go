@@ -195,9 +195,9 @@ func QueueTeardown(tx *state.Tx, hostID string) (*model.Change, error) {
 	return delivery.QueueAs(tx, hostID, plan.Teardown(view), &model.Change{Teardown: true})
 }
 
-// Rebuild queues a change that applies a host's entire desired state (contract section 4.4). The change is nil if the
+// Reapply queues a change that applies a host's entire desired state (contract section 4.4). The change is nil if the
 // host has no applications. It can fail with a NotFound error, or a Conflict error if the host has no agent.
-func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
+func Reapply(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return nil, err
@@ -212,7 +212,7 @@ func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 		return nil, err
 	}
 
-	return delivery.QueueChange(tx, hostID, plan.Rebuild(view, hostID))
+	return delivery.QueueChange(tx, hostID, plan.Reapply(view, hostID))
 }
 
 // ParseResource parses a resource id of the form applications/APPLICATION/TYPE/NAME. It can fail with an Invalid error.

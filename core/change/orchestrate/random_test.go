@@ -111,7 +111,7 @@ func (r *walker) step() {
 		},
 		func(tx *state.Tx) error { return delivery.DeleteChanges(tx, r.Org, host, r.rnd.IntN(2) == 0) },
 		func(tx *state.Tx) error {
-			_, err := orchestrate.Rebuild(tx, r.Org, host)
+			_, err := orchestrate.Reapply(tx, r.Org, host)
 			return err
 		},
 		func(tx *state.Tx) error {

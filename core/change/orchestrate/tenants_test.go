@@ -141,7 +141,7 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			return err
 		},
 		"rebuild": func(tx *state.Tx) error {
-			_, err := orchestrate.Rebuild(tx, o, h)
+			_, err := orchestrate.Reapply(tx, o, h)
 			return err
 		},
 		"file now": func(tx *state.Tx) error {

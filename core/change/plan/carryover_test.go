@@ -54,7 +54,7 @@ func TestChangedPropertyNeverReleases(t *testing.T) {
 		move("a2", "apply files /f")
 		move("b1", "")
 		w.hasStatus("it keeps the earlier properties (rack), since the new ones would remove package row-a")
-		w.Rebuild()
+		w.Reapply()
 		w.sent("apply packages row-a, apply files /f")
 		w.renders("x", "f", "a2")
 		move("", "")

@@ -257,7 +257,7 @@ func TestHostIsInSyncOnlyIfItsMachineIs(t *testing.T) {
 		for range 1 + rnd.IntN(3) {
 			s := coretest.PlainSetting([]string{"port", "name"}[rnd.IntN(2)], fmt.Sprint(600*rnd.IntN(3)))
 			[]func(){
-				func() { w.Set(w.At, s) }, func() { w.Save(w.At, s) }, w.DeleteChanges, w.Rebuild,
+				func() { w.Set(w.At, s) }, func() { w.Save(w.At, s) }, w.DeleteChanges, w.Reapply,
 				func() { w.Content(w.AppID, "b", fmt.Sprint("${name!}", rnd.IntN(2))) },
 			}[rnd.IntN(5)]()
 		}

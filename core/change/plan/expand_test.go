@@ -144,7 +144,7 @@ func TestFailedExpansionReleasesNothingAndUninstallingWorks(t *testing.T) {
 	w.set("sites", `5`)
 	w.fails("application nginx: file site on h1: each: gives a number, not a list or an object")
 	w.hasStatus("gives a number")
-	w.Rebuild()
+	w.Reapply()
 	if got := w.Steps(w.HostID); got != "apply packages nginx, apply applications nginx FAIL" {
 		t.Fatalf("a rebuild sends %q", got)
 	}
@@ -211,7 +211,7 @@ func TestChangedFactNeverReleases(t *testing.T) {
 	w := upgraded()
 	w.set("options", `{"max_connections": 200}`)
 	w.sent("apply " + fmt.Sprintf(option, 15))
-	w.Rebuild()
+	w.Reapply()
 	w.sent("apply packages postgresql-15, apply " + fmt.Sprintf(option, 15))
 	w.set("version", `15`)
 	w.aMinuteLater()

@@ -42,7 +42,7 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 
 	good := func(w failedHost) { w.Finish(w.h) }
 	rebuild := act(func(tx *state.Tx, w failedHost) error {
-		_, err := orchestrate.Rebuild(tx, w.Org, w.h)
+		_, err := orchestrate.Reapply(tx, w.Org, w.h)
 		return err
 	})
 

@@ -90,7 +90,7 @@ func TestFalseAttributesOfUserReachAgent(t *testing.T) {
 	w.App(`{"name":"a","users":[{"name":"u","createHome":false},{"name":"v"},{"name":"w","createHome":null,"system":false}]}`)
 	h := w.Host("h1", "a")
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.Rebuild(tx, w.Org, h)
+		_, err := orchestrate.Reapply(tx, w.Org, h)
 		return err
 	})
 
@@ -196,7 +196,7 @@ func TestServiceWithoutStateKeepsAnotherApplicationsState(t *testing.T) {
 			applied, _ := state.Get[model.AppliedRow](tx, h)
 			for source, tasks := range map[string][]model.Task{
 				"installing": plan.AppliedTasks(tx, applied),
-				"reapplying": plan.Rebuild(revision.ViewOf(tx, h), h).Tasks,
+				"reapplying": plan.Reapply(revision.ViewOf(tx, h), h).Tasks,
 			} {
 				var watched string
 				for _, task := range tasks {

@@ -193,11 +193,11 @@ func (p *planner) applyExcept(except map[model.ResourceRef]bool) Draft {
 	return p.draft
 }
 
-// Rebuild plans to apply every resource of every application of a host, in order of installation. It also releases
+// Reapply plans to apply every resource of every application of a host, in order of installation. It also releases
 // (removes or restores) resources that are no longer declared but whose removal never reached the machine. An
 // application whose templates cannot be expanded becomes a failing task at the end. Handlers that are still due run
 // too. The draft is empty if the host does not exist.
-func Rebuild(r revision.View, hostID string) Draft {
+func Reapply(r revision.View, hostID string) Draft {
 	host, ok := state.Get[model.HostRow](r, hostID)
 	if !ok {
 		return Draft{}

@@ -84,7 +84,7 @@ func TestClearPasswordIsHashedOnce(t *testing.T) {
 	var wants []string
 	for range 2 {
 		w.Do(func(tx *state.Tx) error {
-			_, err := orchestrate.Rebuild(tx, w.Org, h)
+			_, err := orchestrate.Reapply(tx, w.Org, h)
 			return err
 		})
 
@@ -289,7 +289,7 @@ func TestLiveActions(t *testing.T) {
 	}
 
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.Rebuild(tx, w.Org, h)
+		_, err := orchestrate.Reapply(tx, w.Org, h)
 		return err
 	})
 
@@ -326,7 +326,7 @@ func TestLiveActionsRefused(t *testing.T) {
 	})
 
 	w.Refused(model.Conflict, "has no instance", func(tx *state.Tx) error {
-		_, err := orchestrate.Rebuild(tx, w.Org, bare)
+		_, err := orchestrate.Reapply(tx, w.Org, bare)
 		return err
 	})
 }

@@ -111,7 +111,7 @@ func TestInstallHandlersRunOnce(t *testing.T) {
 
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.Rebuild(tx, w.Org, h)
+		_, err := orchestrate.Reapply(tx, w.Org, h)
 		return err
 	})
 

@@ -170,7 +170,7 @@ func (x *expanding) writeSomething() {
 			return coretest.Err(orchestrate.WriteApplication(tx, x.Org, x.ids[name], doc, t))
 		})
 	case what == "rebuild":
-		x.Rebuild()
+		x.Reapply()
 	case what == "retry":
 		for _, c := range agents.ByNumber(state.List[model.Change](x.DB.Local(), model.FailedChangesOf(x.HostID))) {
 			_ = x.Try(func(tx *state.Tx) error { // there may be nothing left to retry
@@ -292,7 +292,7 @@ func (x *expanding) expectUninstalling() {
 	}
 
 	x.carryOut(false)
-	x.Rebuild()
+	x.Reapply()
 	x.carryOut(false)
 	maps.DeleteFunc(x.machine, func(_ string, has bool) bool { return !has })
 	if len(x.machine) > 0 {

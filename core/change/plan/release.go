@@ -81,7 +81,7 @@ type declaration struct {
 
 // declarations returns the resources of a host's applications in the order in which they are applied, and a map from
 // each resource to its index. The context with the ID exceptContext is skipped. If several applications declare a
-// resource, the first takes precedence, as in Rebuild. For a service, it is the first that gives it a state.
+// resource, the first takes precedence, as in Reapply. For a service, it is the first that gives it a state.
 func declarations(r revision.View, hostID, exceptContext string) (all []declaration, at map[resourceKey]int) {
 	at = map[resourceKey]int{}
 	for _, ctx := range ContextsByPosition(r, hostID) {

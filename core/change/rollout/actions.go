@@ -387,7 +387,7 @@ func (t *target) queued(c *model.Change, err error) error {
 func (t *target) reapply() error {
 	switch {
 	case t.Resource == "":
-		return t.queued(orchestrate.Rebuild(t.tx, t.host.OrgID, t.host.ID))
+		return t.queued(orchestrate.Reapply(t.tx, t.host.OrgID, t.host.ID))
 	case t.Name != "": // ComodIT's route names a file, which must exist
 		return t.queued(orchestrate.ApplyFile(t.tx, t.host.OrgID, t.host.ID, t.Application, t.Name))
 	}

@@ -104,7 +104,7 @@ func retryHost(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) er
 func queueRetries(tx *state.Tx, row *model.RolloutHostRow) error {
 	// Nothing says what a deleted change has left unfinished.
 	if len(agents.ChangesOf(tx, row)) < len(row.Changes) {
-		_, err := orchestrate.Rebuild(tx, row.OrgID, row.HostID)
+		_, err := orchestrate.Reapply(tx, row.OrgID, row.HostID)
 		return err
 	}
 
@@ -300,7 +300,7 @@ func retryChanges(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Chan
 	}
 
 	if !slices.ContainsFunc(changes, (*model.Change).Failed) {
-		_, err := orchestrate.Rebuild(tx, row.OrgID, row.HostID)
+		_, err := orchestrate.Reapply(tx, row.OrgID, row.HostID)
 		return err
 	}
 

@@ -135,7 +135,7 @@ func TestAutomaticRetryRevivesNothing(t *testing.T) {
 	}
 
 	reapply := func(s *coretest.Site) {
-		s.Do(func(tx *state.Tx) error { return coretest.Err(orchestrate.Rebuild(tx, s.Org, s.IDs["h00"])) })
+		s.Do(func(tx *state.Tx) error { return coretest.Err(orchestrate.Reapply(tx, s.Org, s.IDs["h00"])) })
 	}
 
 	for name, c := range map[string]struct {

@@ -27,7 +27,7 @@ func setOwnPort(s *coretest.Site, host, port string) coretest.Write {
 }
 
 func reapply(s *coretest.Site, host string) coretest.Write {
-	return func(tx *state.Tx) error { return coretest.Err(orchestrate.Rebuild(tx, s.Org, s.IDs[host])) }
+	return func(tx *state.Tx) error { return coretest.Err(orchestrate.Reapply(tx, s.Org, s.IDs[host])) }
 }
 
 // control pauses, resumes, cancels or retries a rollout, and returns its id.

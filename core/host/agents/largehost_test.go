@@ -70,7 +70,7 @@ func TestDriftBeyondTheLimitKeepsHostDrifted(t *testing.T) {
 	}
 }
 
-func TestRebuildEndsDeletedErrorOfUndeclaredResource(t *testing.T) {
+func TestReapplyEndsDeletedErrorOfUndeclaredResource(t *testing.T) {
 	t.Parallel()
 	w := coretest.NewSynced(t)
 	report(w, "gone", false, 9)
@@ -109,13 +109,13 @@ func TestSharedFileStaysDriftedIfUninstallDoesNotArrive(t *testing.T) {
 	w.Repair()
 }
 
-func TestRebuildRestartsSharedServiceForFilesOfEachApplication(t *testing.T) {
+func TestReapplyRestartsSharedServiceForFilesOfEachApplication(t *testing.T) {
 	t.Parallel()
 	w := coretest.NewSynced(t)
 	w.App(`{"name":"vhost","services":[{"name":"httpd"}],"files":[{"name":"v","path":"/etc/v"}]}`)
 	installApp(w, "vhost")
 	w.Finish(w.HostID)
-	w.Rebuild()
+	w.Reapply()
 	got := w.TakeResources(w.HostID)
 	want := "/etc/a /etc/b httpd[0 1] /etc/v httpd[3]"
 	if got != want {
