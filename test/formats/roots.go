@@ -39,7 +39,7 @@ func namedFormats() map[string]string {
 		// The contents that rows refer to, and the records of logs.
 		"content/inputs":  "core/change/plan.manifest",
 		"content/repair":  "core/change/rollout.hostRepair",
-		"content/target":  "core/change/plan.Installation",
+		"content/target":  "core/change/plan.TargetEntry",
 		"content/task":    "fsm/model.Task",
 		"content/value":   "core/change/resolve.separateValue",
 		"content/dates":   "core/host/inventory.PackageDates",

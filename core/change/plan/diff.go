@@ -80,7 +80,7 @@ func (t *Transition) IsEmpty() bool {
 		return false
 	}
 
-	return !slices.ContainsFunc(t.To, func(in Installation) bool {
+	return !slices.ContainsFunc(t.To, func(in TargetEntry) bool {
 		if t.isUntouched(in) {
 			return false
 		}
@@ -90,7 +90,7 @@ func (t *Transition) IsEmpty() bool {
 	})
 }
 
-func (t *Transition) isUntouched(in Installation) bool {
+func (t *Transition) isUntouched(in TargetEntry) bool {
 	_, hasOptions := t.Options[in.AppID]
 	return !hasOptions && slices.Contains(t.From, in)
 }
@@ -156,7 +156,7 @@ func (t *Transition) uninstall(appID string) Draft {
 }
 
 // draft plans one installation of To. The draft has no tasks if nothing changes.
-func (t *Transition) draft(in Installation) Draft {
+func (t *Transition) draft(in TargetEntry) Draft {
 	if _, wasSent := t.From.find(in.AppID); !wasSent {
 		return Install(t.View, t.installed(in.AppID))
 	}
@@ -167,12 +167,12 @@ func (t *Transition) draft(in Installation) Draft {
 // step is the part of a transition for one application that both targets have.
 type step struct {
 	*Transition
-	from, to     Installation
+	from, to     TargetEntry
 	old, current *recording
 	options      model.InstallationOptions
 }
 
-func (t *Transition) step(to Installation) step {
+func (t *Transition) step(to TargetEntry) step {
 	from, _ := t.From.find(to.AppID)
 	return step{
 		Transition: t,

@@ -1,6 +1,6 @@
 package plan
 
 // ApplyRecorded is like Apply, but renders the manifest of an installation instead of the view.
-func (t *Transition) ApplyRecorded(in Installation) Draft {
+func (t *Transition) ApplyRecorded(in TargetEntry) Draft {
 	return t.recordedPlanner(t.load(in.AppID, in.Manifest), false).applyExcept(nil)
 }

@@ -47,7 +47,7 @@ func (t *Transition) withFailedWork(parts []part) []part {
 
 	// The order of the applications may have been corrected since the failure. Uninstallations stay in front.
 	position := func(p part) int {
-		return slices.IndexFunc(t.To, func(in Installation) bool { return in.AppID == p.appID })
+		return slices.IndexFunc(t.To, func(in TargetEntry) bool { return in.AppID == p.appID })
 	}
 	slices.SortStableFunc(parts, func(a, b part) int { return position(a) - position(b) })
 	return parts

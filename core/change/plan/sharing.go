@@ -32,7 +32,7 @@ func sharedExpansion(
 
 // draftKey is the cache key of a cachedDraft.
 type draftKey struct {
-	from, to  Installation
+	from, to  TargetEntry
 	others    string // the shapes of all applications of the host, and which of them arrive
 	options   string
 	byMachine bool
@@ -47,7 +47,7 @@ type cachedDraft struct {
 
 // sharedDraft is like draft, but renders only once for all hosts that take the same step. The result must not be
 // modified.
-func (t *Transition) sharedDraft(in Installation) Draft {
+func (t *Transition) sharedDraft(in TargetEntry) Draft {
 	if !t.mayShare(in) {
 		return t.draft(in)
 	}
@@ -78,8 +78,8 @@ func (t *Transition) sharedDraft(in Installation) Draft {
 }
 
 // mayShare reports whether the draft for an installation depends only on its draftKey, and not on the host's history.
-func (t *Transition) mayShare(in Installation) bool {
-	if resolve.IsBlindfolded(t.View) || slices.ContainsFunc(slices.Concat(t.From, t.To), Installation.hasFailed) {
+func (t *Transition) mayShare(in TargetEntry) bool {
+	if resolve.IsBlindfolded(t.View) || slices.ContainsFunc(slices.Concat(t.From, t.To), TargetEntry.hasFailed) {
 		return false
 	}
 
@@ -93,7 +93,7 @@ func (t *Transition) mayShare(in Installation) bool {
 		!state.Any[model.Change](revision.Untracked(t.View), model.OpenChangesOf(t.Host.ID))
 }
 
-func (t *Transition) draftKey(in Installation) draftKey {
+func (t *Transition) draftKey(in TargetEntry) draftKey {
 	var others strings.Builder
 	for _, other := range t.To {
 		others.WriteString(other.Shape)
@@ -108,7 +108,7 @@ func (t *Transition) draftKey(in Installation) draftKey {
 }
 
 // secretsOf returns the secrets that the manifest of an installation has. in may be the zero value.
-func (t *Transition) secretsOf(in Installation) (secrets []model.SecretRef) {
+func (t *Transition) secretsOf(in TargetEntry) (secrets []model.SecretRef) {
 	if in.Manifest == "" {
 		return nil
 	}

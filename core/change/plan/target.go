@@ -15,10 +15,10 @@ import (
 
 // Target is what a host is planned to have: a manifest for each application, in the order in which they are applied.
 // It is stored as content. A loaded target is shared, and must not be modified.
-type Target []Installation
+type Target []TargetEntry
 
-// Installation is one application of a Target.
-type Installation struct {
+// TargetEntry is one application of a Target.
+type TargetEntry struct {
 	AppID    string `json:"appId"`
 	Manifest string `json:"manifest"` // its digest
 	// Shape identifies the resources that the application declares. It is empty if the expansion has failed.
@@ -27,10 +27,10 @@ type Installation struct {
 	Fallback string `json:"fallback,omitempty"`
 }
 
-func (in Installation) hasFailed() bool { return in.Shape == "" }
+func (in TargetEntry) hasFailed() bool { return in.Shape == "" }
 
 // working returns the digest of the manifest whose resources the machine has, or "".
-func (in Installation) working() string {
+func (in TargetEntry) working() string {
 	if in.hasFailed() {
 		return in.Fallback
 	}
@@ -39,13 +39,13 @@ func (in Installation) working() string {
 }
 
 // find returns the installation of an application, or the zero value and false.
-func (t Target) find(appID string) (Installation, bool) {
-	return slicesx.Find(t, func(in Installation) bool { return in.AppID == appID })
+func (t Target) find(appID string) (TargetEntry, bool) {
+	return slicesx.Find(t, func(in TargetEntry) bool { return in.AppID == appID })
 }
 
 // HasSameApplications reports whether two targets have the same applications in the same order.
 func (t Target) HasSameApplications(other Target) bool {
-	return slices.EqualFunc(t, other, func(a, b Installation) bool { return a.AppID == b.AppID })
+	return slices.EqualFunc(t, other, func(a, b TargetEntry) bool { return a.AppID == b.AppID })
 }
 
 // Store stores the target, and returns its digest.
@@ -119,19 +119,19 @@ func (s *Scope) covers(view revision.View, installed *model.ContextRow) bool {
 }
 
 // record stores the manifest of an installation in a view.
-func record(tx *state.Tx, view revision.View, installed *model.ContextRow) (Installation, error) {
+func record(tx *state.Tx, view revision.View, installed *model.ContextRow) (TargetEntry, error) {
 	chain := resolve.ListedChain(view, lookup.OwnerOf(installed))
 	m, err := newManifest(tx, view, installed, chain)
 	if err != nil {
-		return Installation{}, err
+		return TargetEntry{}, err
 	}
 
 	digest, err := state.PutList(tx, installed.OrgID, model.ToJSON(m))
 	if err != nil {
-		return Installation{}, err
+		return TargetEntry{}, err
 	}
 
-	in := Installation{AppID: installed.AppID, Manifest: digest}
+	in := TargetEntry{AppID: installed.AppID, Manifest: digest}
 	if expanded, err := sharedExpansion(view, installed, chain, digest); err == nil {
 		in.Shape = shapeOf(view, expanded, m)
 	}
@@ -139,7 +139,7 @@ func record(tx *state.Tx, view revision.View, installed *model.ContextRow) (Inst
 	return in, nil
 }
 
-// shapeOf returns the value of Installation.Shape for a manifest and its expansion.
+// shapeOf returns the value of TargetEntry.Shape for a manifest and its expansion.
 func shapeOf(r state.Reader, expanded *model.ApplicationRow, m *manifest) string {
 	type key struct{ expanded *model.ApplicationRow }
 	shape := m.App
@@ -174,7 +174,7 @@ func Rebase(tx *state.Tx, orgID string, baseline, previous, target Target) (Targ
 			continue
 		}
 
-		load := func(in Installation) *manifest { return state.MustDecode[manifest](tx, orgID, in.Manifest) }
+		load := func(in TargetEntry) *manifest { return state.MustDecode[manifest](tx, orgID, in.Manifest) }
 		digest, err := state.PutList(tx, orgID, model.ToJSON(load(sent).rebased(load(old), load(current))))
 		if err != nil {
 			return nil, err
