@@ -132,7 +132,7 @@ func contextEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"host.applications.list": reading(model.PermView, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			docs := []model.ApplicationContext{}
-			for _, row := range lookup.Contexts(r, at.org.ID, at.host.ID) {
+			for _, row := range lookup.Installations(r, at.org.ID, at.host.ID) {
 				docs = append(docs, document.ApplicationContext(r, row, c.showOptions(at.permissions)))
 			}
 
@@ -140,7 +140,7 @@ func contextEndpoints() map[string]endpoint {
 		}),
 		"host.applications.create": creating(model.PermEdit, marksSecrets, withBody(installApplication)),
 		"host.applications.show": reading(model.PermView, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			row, _, err := lookup.ContextByName(r, at.org.ID, at.host.ID, c.params["app"])
+			row, _, err := lookup.InstallationByName(r, at.org.ID, at.host.ID, c.params["app"])
 			return contextResponse(c, r, at, row, err)
 		}),
 		"host.applications.update": changing(model.PermEdit, marksSecrets,
@@ -198,7 +198,7 @@ func showSettingOrigin(c *call, r state.Reader, at scope) (any, error) {
 	switch source := origin.Source; {
 	case source.Owner.ID == "":
 		// The value is a parameter's default or has references. It may depend on other settings, so let Explain mask it.
-		installed, _, _ := lookup.ContextByName(r, at.org.ID, at.host.ID, c.params["app"]) // Origin has found it
+		installed, _, _ := lookup.InstallationByName(r, at.org.ID, at.host.ID, c.params["app"]) // Origin has found it
 		explanation, err := plan.Explain(r, lookup.OwnerOf(installed), origin.Key, canSee)
 		origin.Value = explanation.Value
 		return origin, err
@@ -216,7 +216,7 @@ func showSettingOrigin(c *call, r state.Reader, at scope) (any, error) {
 	return origin, nil
 }
 
-func contextResponse(c *call, r state.Reader, at scope, row *model.ContextRow, err error) (any, error) {
+func contextResponse(c *call, r state.Reader, at scope, row *model.InstallationRow, err error) (any, error) {
 	if err != nil {
 		return nil, err
 	}

@@ -140,7 +140,7 @@ func previewApplication(c *call, r state.Reader, at scope, doc spec.Preview) (an
 	}
 
 	sees := c.sees(r, at)
-	if _, _, err := lookup.ContextByName(r, at.org.ID, at.host.ID, doc.Application); err != nil &&
+	if _, _, err := lookup.InstallationByName(r, at.org.ID, at.host.ID, doc.Application); err != nil &&
 		!sees(lookup.OwnerOf(at.org), false) {
 		return nil, model.Errorf(model.Forbidden,
 			"you may expand only the applications of this host: ask a member of the organization's group users")

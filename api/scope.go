@@ -273,7 +273,7 @@ func contextOwner(c *call, r state.Reader, at scope, level string) (model.Owner,
 		return lookup.OwnerOf(row), nil
 	}
 
-	row, _, err := lookup.ContextByName(r, at.org.ID, hostID, c.params["app"])
+	row, _, err := lookup.InstallationByName(r, at.org.ID, hostID, c.params["app"])
 
 	// The settings of an installation can be written before the host's turn, so that it starts with them.
 	if err != nil && at.host != nil && strings.HasPrefix(c.route.Name, "settings.") {

@@ -18,7 +18,7 @@ func TestOnlyAnotherValueTriggersAHandler(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		settings, err := resolve.ForApplication(d.rows, d.app.OrgID, d.context.HostID, d.app.ID)
+		settings, err := resolve.ForApplication(d.rows, d.app.OrgID, d.installation.HostID, d.app.ID)
 		if err != nil {
 			t.Fatal(err)
 		}

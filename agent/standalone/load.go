@@ -29,11 +29,11 @@ const local = "local"
 // description is an in-memory imitation of the orchestrator's state, with one application on one host, so that the
 // ordinary planner can work on it.
 type description struct {
-	rows     *state.Static
-	app      *model.ApplicationRow
-	context  *model.ContextRow
-	contents map[string][]byte // of the application's files, uploaded and rendered, by digest
-	warnings []string
+	rows         *state.Static
+	app          *model.ApplicationRow
+	installation *model.InstallationRow
+	contents     map[string][]byte // of the application's files, uploaded and rendered, by digest
+	warnings     []string
 }
 
 // load reads and validates the application for "muster-agent apply" or "check", along with the contents of its files.
@@ -84,9 +84,8 @@ func load(path string, stdin io.Reader) (*description, error) {
 	d.app.Object = model.NewObject(org.ID, org.ID, doc.Name)
 	d.app.Files = make(map[string]model.FileState, len(doc.Files))
 
-	// A context row means that an application is installed on a host.
-	d.context = &model.ContextRow{ID: model.NewID(), OrgID: org.ID, HostID: host.ID, AppID: d.app.ID}
-	d.rows.Add(org, env, host, d.app, d.context)
+	d.installation = &model.InstallationRow{ID: model.NewID(), OrgID: org.ID, HostID: host.ID, AppID: d.app.ID}
+	d.rows.Add(org, env, host, d.app, d.installation)
 	if err := plan.CheckApplication(d.rows, d.app); err != nil {
 		return nil, input.Locate(err)
 	}
@@ -297,7 +296,7 @@ func (d *description) addFacts(read func() (map[string]any, error)) error {
 
 	d.rows.Add(&model.FactsRow{
 		OrgID:  d.app.OrgID,
-		HostID: d.context.HostID,
+		HostID: d.installation.HostID,
 		Digest: d.rows.AddContent(model.ToJSON(facts)),
 	})
 
@@ -307,7 +306,7 @@ func (d *description) addFacts(read func() (map[string]any, error)) error {
 // expanded returns the application with its templates rendered for this machine. As long as the settings stay the same,
 // the planner gets the same value, and so sees changes to it.
 func (d *description) expanded() *model.ApplicationRow {
-	app, _ := plan.ApplicationOn(revision.ViewOf(d.rows, d.context.HostID), d.context) // load has added it
+	app, _ := plan.ApplicationOn(revision.ViewOf(d.rows, d.installation.HostID), d.installation) // load has added it
 	return app
 }
 

@@ -53,7 +53,7 @@ func (r *run) diff(ctx context.Context, s wire.Step, missing bool) string {
 		return "no diff: the file is too large"
 	}
 
-	versions, err := plan.VersionsOf(r.rows, r.app.OrgID, r.context.HostID, r.app.Name, s.Origin.Name, resolve.SeeAll)
+	versions, err := plan.VersionsOf(r.rows, r.app.OrgID, r.installation.HostID, r.app.Name, s.Origin.Name, resolve.SeeAll)
 	if err != nil {
 		return "no diff: " + r.mask(err.Error())
 	}
@@ -74,7 +74,7 @@ func (r *run) diff(ctx context.Context, s wire.Step, missing bool) string {
 }
 
 // mask replaces the secrets in a string.
-func (r *run) mask(text string) string { return plan.MaskTexts(r.rows, r.context.HostID, text)[0] }
+func (r *run) mask(text string) string { return plan.MaskTexts(r.rows, r.installation.HostID, text)[0] }
 
 // print prints the outcome of a step.
 func (r *run) print(outcome string, s wire.Step, text string) {

@@ -84,7 +84,7 @@ func (d *description) settingRow(s Setting, stdin io.Reader) (*model.SettingRow,
 			cmp.Or(strings.Join(keys, ", "), "none"))
 	}
 
-	row := &model.SettingRow{Owner: lookup.OwnerOf(d.context), Name: s.Key}
+	row := &model.SettingRow{Owner: lookup.OwnerOf(d.installation), Name: s.Key}
 	if s.Secret != "" {
 		text, err := readInput(s.Secret, stdin)
 		if err != nil {
@@ -145,7 +145,7 @@ const generatedFile = "generated.json"
 // earlier runs, so that they stay stable, and generates the others. If any are new, it sets r.generated for the caller
 // to store.
 func (r *run) addGenerated() error {
-	missing := plan.MissingSecrets(revision.ViewOf(r.rows, r.context.HostID), r.context)
+	missing := plan.MissingSecrets(revision.ViewOf(r.rows, r.installation.HostID), r.installation)
 	if len(missing) == 0 {
 		return nil
 	}
@@ -168,7 +168,7 @@ func (r *run) addGenerated() error {
 		}
 
 		r.rows.Add(&model.SettingRow{
-			Owner:  lookup.OwnerOf(r.context),
+			Owner:  lookup.OwnerOf(r.installation),
 			Name:   p.Key,
 			Value:  values[p.Key],
 			Schema: model.SecretSchema(nil),

@@ -327,14 +327,14 @@ func (r *run) saveHistory() error {
 func (r *run) plan(ctx context.Context) error {
 	// Password salts are derived from this key. The stored seed keeps the hashes the same from run to run.
 	r.rows.Add(&model.OrgKey{OrgID: r.app.OrgID, Seed: []byte(r.history.Seed)})
-	settings, err := resolve.ForApplication(r.rows, r.app.OrgID, r.context.HostID, r.app.ID)
+	settings, err := resolve.ForApplication(r.rows, r.app.OrgID, r.installation.HostID, r.app.ID)
 	if err != nil {
 		return err
 	}
 
-	triggers := r.history.attempt(&r.expanded().Document, plan.WithComputedDefaults(r.rows, r.context, settings))
+	triggers := r.history.attempt(&r.expanded().Document, plan.WithComputedDefaults(r.rows, r.installation, settings))
 	r.markPlainFiles()
-	draft := plan.Converge(revision.ViewOf(r.rows, r.context.HostID), r.context, triggers)
+	draft := plan.Converge(revision.ViewOf(r.rows, r.installation.HostID), r.installation, triggers)
 	r.steps = make([]wire.Step, 0, len(draft.Tasks))
 	timed := map[string]string{}
 	for i, task := range draft.Tasks {

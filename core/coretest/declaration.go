@@ -127,7 +127,7 @@ func (d *declaration) read(r state.Reader, org *model.OrganizationRow) *declared
 			add(host, "platformcontext", platform.Name, attached.ID, struct{}{})
 		}
 
-		for _, installed := range lookup.Contexts(r, org.ID, h.ID) {
+		for _, installed := range lookup.Installations(r, org.ID, h.ID) {
 			if !installed.ByRole {
 				add(host, "context", lookup.ApplicationName(r, installed.AppID), installed.ID, struct{}{})
 			}

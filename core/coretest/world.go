@@ -217,7 +217,7 @@ func (w *World) Owner(level model.Level, id string) model.Owner {
 // Context returns the owner of the settings of an application on a host.
 func (w *World) Context(hostID, app string) model.Owner {
 	w.T.Helper()
-	c, _, err := lookup.ContextByName(w.DB.Local(), w.Org, hostID, app)
+	c, _, err := lookup.InstallationByName(w.DB.Local(), w.Org, hostID, app)
 	if err != nil {
 		w.T.Fatal(err)
 	}

@@ -55,7 +55,7 @@ func DistributionContext(r state.Reader, c *model.DistributionContextRow, show l
 
 // ApplicationContext returns the API document of an application as it is installed on one host, with the settings and
 // service switches of that installation. show decides how secret settings appear.
-func ApplicationContext(r state.Reader, c *model.ContextRow, show lookup.Show) model.ApplicationContext {
+func ApplicationContext(r state.Reader, c *model.InstallationRow, show lookup.Show) model.ApplicationContext {
 	doc := model.ApplicationContext{
 		UUID:         c.ID,
 		Version:      c.Version,
@@ -118,7 +118,7 @@ func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 		doc.Distribution = &d.Name
 	}
 
-	for _, c := range lookup.Contexts(r, h.OrgID, h.ID) {
+	for _, c := range lookup.Installations(r, h.OrgID, h.ID) {
 		doc.Applications = append(doc.Applications, lookup.ApplicationName(r, c.AppID))
 	}
 

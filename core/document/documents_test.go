@@ -95,7 +95,7 @@ func TestContextDocuments(t *testing.T) {
 		`{"application":"web","enabled":"true","services":[{"name":"httpd","enabled":false}],"settings":[{"key":"port","value":1}]}`))
 	w.Refused(model.Conflict, "installed on host", install(`{"application":"web"}`))
 	view := w.DB.Local()
-	c, _, err := lookup.ContextByName(view, w.Org, h, "web")
+	c, _, err := lookup.InstallationByName(view, w.Org, h, "web")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -347,7 +347,7 @@ func (c *RevisionChanges) fields(r state.Reader, row, other state.Row) map[strin
 		return c.applicationFields(row, other)
 	case *model.HostRow:
 		return map[string]any{"labels": row.Labels}
-	case *model.ContextRow:
+	case *model.InstallationRow:
 		return map[string]any{"byRole": row.ByRole, "enabled": row.Enabled, "services": row.Services}
 	case *model.HostgroupRow:
 		return map[string]any{"name": row.Name, "description": row.Description, "hosts": c.hostNames(row.Hosts)}

@@ -146,9 +146,11 @@ func Hosts(r state.Reader, orgID, envID string) []*model.HostRow {
 	return slices.DeleteFunc(All[model.HostRow](r, envID), func(h *model.HostRow) bool { return h.OrgID != orgID })
 }
 
-// ContextByName finds an application by name, and the context that installs it on a host. It can return a NotFound
+// InstallationByName finds an application by name, and its installation on a host. It can return a NotFound
 // error.
-func ContextByName(r state.Reader, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
+func InstallationByName(
+	r state.Reader, orgID, hostID, appName string,
+) (*model.InstallationRow, *model.ApplicationRow, error) {
 	if _, err := ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, nil, err
 	}
@@ -158,7 +160,7 @@ func ContextByName(r state.Reader, orgID, hostID, appName string) (*model.Contex
 		return nil, nil, err
 	}
 
-	c, ok := state.Find[model.ContextRow](r, model.ContextOf(hostID, a.ID))
+	c, ok := state.Find[model.InstallationRow](r, model.InstallationOf(hostID, a.ID))
 	if !ok {
 		return nil, nil, model.Errorf(model.NotFound, "application %q is not installed on this host", appName)
 	}
@@ -166,15 +168,15 @@ func ContextByName(r state.Reader, orgID, hostID, appName string) (*model.Contex
 	return c, a, nil
 }
 
-// Contexts returns a host's contexts, sorted by application name.
-func Contexts(r state.Reader, orgID, hostID string) []*model.ContextRow {
-	cs := state.List[model.ContextRow](r, model.ContextsOf(hostID))
-	cs = slices.DeleteFunc(slices.Clone(cs), func(c *model.ContextRow) bool {
+// Installations returns a host's installations, sorted by application name.
+func Installations(r state.Reader, orgID, hostID string) []*model.InstallationRow {
+	cs := state.List[model.InstallationRow](r, model.InstallationsOf(hostID))
+	cs = slices.DeleteFunc(slices.Clone(cs), func(c *model.InstallationRow) bool {
 		// A host keeps an installation from a role until its turn, even if the application is gone from the latest state.
 		return c.OrgID != orgID || ApplicationName(r, c.AppID) == ""
 	})
 
-	return SortedByName(cs, func(c *model.ContextRow) string { return ApplicationName(r, c.AppID) })
+	return SortedByName(cs, func(c *model.InstallationRow) string { return ApplicationName(r, c.AppID) })
 }
 
 // ApplicationName returns the name of an application, or "" if it does not exist.

@@ -79,7 +79,7 @@ func TestObjectsAreFoundOnlyInTheirOrganization(t *testing.T) {
 		"environment":  func(org string) error { return coretest.Err(lookup.EnvironmentByID(view, org, w.Env)) },
 		"application":  func(org string) error { return coretest.Err(lookup.TemplatedByID(view, org, app)) },
 		"context": func(org string) error {
-			_, _, err := lookup.ContextByName(view, org, host, "web")
+			_, _, err := lookup.InstallationByName(view, org, host, "web")
 			return err
 		},
 		"owner": func(org string) error {
@@ -93,7 +93,7 @@ func TestObjectsAreFoundOnlyInTheirOrganization(t *testing.T) {
 		}
 	}
 
-	if n := len(lookup.Hosts(view, other, w.Env)) + len(lookup.Contexts(view, other, host)); n > 0 {
+	if n := len(lookup.Hosts(view, other, w.Env)) + len(lookup.Installations(view, other, host)); n > 0 {
 		t.Errorf("another organization lists %d of the objects", n)
 	}
 }
@@ -136,7 +136,7 @@ func TestListsAreSortedByName(t *testing.T) {
 		got += h.Name
 	}
 
-	for _, c := range lookup.Contexts(view, w.Org, host) {
+	for _, c := range lookup.Installations(view, w.Org, host) {
 		got += lookup.ApplicationName(view, c.AppID)
 	}
 

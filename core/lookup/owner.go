@@ -37,7 +37,7 @@ func HostOfOwner(r state.Reader, owner model.Owner) string {
 	case model.LevelHost:
 		return owner.ID
 	case model.LevelContext:
-		if installed, ok := state.Get[model.ContextRow](r, owner.ID); ok {
+		if installed, ok := state.Get[model.InstallationRow](r, owner.ID); ok {
 			return installed.HostID
 		}
 	case model.LevelPlatformContext, model.LevelDistributionContext:
@@ -54,7 +54,7 @@ func TemplatedOfOwner(r state.Reader, o model.Owner) model.TemplatedRow {
 	id := ""
 	switch o.Level {
 	case model.LevelContext:
-		if c, ok := state.Get[model.ContextRow](r, o.ID); ok {
+		if c, ok := state.Get[model.InstallationRow](r, o.ID); ok {
 			id = c.AppID
 		}
 	case model.LevelPlatformContext:
@@ -108,7 +108,7 @@ func CheckOwnerExists(r state.Reader, o model.Owner) error {
 	case model.LevelHost:
 		_, err = ByID[model.HostRow](r, o.OrgID, o.ID)
 	case model.LevelContext:
-		if c, ok := state.Get[model.ContextRow](r, o.ID); !ok || c.OrgID != o.OrgID {
+		if c, ok := state.Get[model.InstallationRow](r, o.ID); !ok || c.OrgID != o.OrgID {
 			err = model.Errorf(model.NotFound, "application context not found")
 		}
 	case model.LevelPlatformContext, model.LevelDistributionContext:
@@ -136,7 +136,7 @@ func OwnerOf(row state.Row) model.Owner {
 		o.OrgID = row.Base().OrgID
 	case interface{ Base() *model.Attachment }:
 		o.OrgID = row.Base().OrgID
-	case *model.ContextRow:
+	case *model.InstallationRow:
 		o.OrgID = row.OrgID
 	case *model.OrganizationRow:
 		o.OrgID = row.ID

@@ -67,7 +67,7 @@ func rowAt(table, key string, readers []state.Reader) (state.Row, bool) {
 
 // lastPart returns what a row adds to its parent's path in the API and the audit log, such as "hosts/web1". The
 // collection is usually the table's name with an s appended. readers are used to look up the name of the application in
-// a ContextRow, which is one application on one host.
+// a InstallationRow, which is one application on one host.
 func lastPart(row state.Row, readers []state.Reader) string {
 	collection := row.Table() + "s/"
 	switch row := row.(type) {
@@ -92,7 +92,7 @@ func lastPart(row state.Row, readers []state.Reader) string {
 		return collection + row.ID
 	case *model.EnrollToken:
 		return collection + row.ID
-	case *model.ContextRow:
+	case *model.InstallationRow:
 		if app, ok := rowAt((*model.ApplicationRow)(nil).Table(), row.AppID, readers); ok {
 			return lastPart(app, readers)
 		}

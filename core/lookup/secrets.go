@@ -44,7 +44,7 @@ func SettingOwnerIDs(r state.Reader, orgID string) []string {
 	for _, object := range TemplatedFor(r, OwnerOfOrganizationID(orgID)) {
 		id := object.Base().ID
 		ids = append(ids, id)
-		ids = append(ids, state.Keys[model.ContextRow](r, model.ContextsOfApplication(id))...)
+		ids = append(ids, state.Keys[model.InstallationRow](r, model.InstallationsOfApplication(id))...)
 		ids = append(ids, state.Keys[model.PlatformContextRow](r, model.AttachmentsOf(id))...)
 		ids = append(ids, state.Keys[model.DistributionContextRow](r, model.AttachmentsOf(id))...)
 	}

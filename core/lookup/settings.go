@@ -315,7 +315,7 @@ func hostSettings(r state.Reader, h *model.HostRow, show Show) model.HostSetting
 		Applications: []model.ApplicationSetting{},
 	}
 
-	for _, c := range Contexts(r, h.OrgID, h.ID) {
+	for _, c := range Installations(r, h.OrgID, h.ID) {
 		node.Applications = append(node.Applications, model.ApplicationSetting{
 			Application: ApplicationName(r, c.AppID),
 			Settings:    Settings(r, OwnerOf(c), show),

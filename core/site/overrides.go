@@ -76,7 +76,7 @@ func (c *Comparison) competingSettings(r state.Reader) (declared, manual setting
 func hostsOfOwner(r state.Reader, owner model.Owner) []string {
 	row, _ := state.GetRow(r, string(owner.Level), owner.ID)
 	switch row := row.(type) {
-	case *model.ContextRow:
+	case *model.InstallationRow:
 		return []string{row.HostID}
 	case *model.HostRow:
 		return []string{row.ID}
@@ -94,7 +94,7 @@ func hostsOfOwner(r state.Reader, owner model.Owner) []string {
 // overrideReasons describes the manual settings that a host uses in place of the site's.
 func overrideReasons(r state.Reader, host *model.HostRow, declared, manual settingsByOwner) (reasons []string) {
 	inherited := resolve.ChainOf(r, lookup.OwnerOf(host)).Owners
-	for _, installed := range lookup.Contexts(r, host.OrgID, host.ID) {
+	for _, installed := range lookup.Installations(r, host.OrgID, host.ID) {
 		owners := append([]model.Owner{lookup.OwnerOf(installed)}, inherited...)
 		application := lookup.ApplicationName(r, installed.AppID)
 		ours := declared.nearest(r, owners, application)

@@ -114,7 +114,7 @@ func editedRows(r state.Reader, row *model.RevisionRow) (names []state.RowName) 
 		}
 
 		key := turn.HostID
-		if installed, _, err := lookup.ContextByName(r, row.OrgID, turn.HostID, turn.Undo.Application); err == nil {
+		if installed, _, err := lookup.InstallationByName(r, row.OrgID, turn.HostID, turn.Undo.Application); err == nil {
 			key = installed.ID
 		} else if turn.Undo.Application != "" {
 			continue
@@ -184,7 +184,7 @@ func (c *Comparison) noteDeletedSecrets(tx *state.Tx, before state.Reader) {
 // settingsOfInstallations returns the settings of a deleted application's installations. If a role has installed the
 // application, they disappear only in each host's turn.
 func settingsOfInstallations(r state.Reader, appID string) (rows []*model.SettingRow) {
-	for _, id := range state.Keys[model.ContextRow](r, model.ContextsOfApplication(appID)) {
+	for _, id := range state.Keys[model.InstallationRow](r, model.InstallationsOfApplication(appID)) {
 		rows = append(rows, lookup.SettingRows(r, id)...)
 	}
 

@@ -5,8 +5,8 @@
 // is what the store keeps. A row's Table and Key methods identify it, Parent names the row that it belongs to, and
 // Ranges lists the secondary indexes ("ranges") in which it can be found.
 //
-// A "context" is an application, platform or distribution as it is used on one host. A "link" is a setting that takes
-// its value from another setting.
+// An "installation" is an application on one host. The API calls it a "context", like a platform or distribution as it
+// is used on one host. A "link" is a setting that takes its value from another setting.
 //
 // "The contract" in comments is docs/reference/api-contract.md, which describes the ComodIT API that Muster implements.
 // See DESIGN.md for more.

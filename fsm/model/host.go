@@ -112,8 +112,8 @@ type ApplicationContext struct {
 	SiteMark
 }
 
-// ContextRow is the row of an application on a host.
-type ContextRow struct {
+// InstallationRow is the row of an application on a host.
+type InstallationRow struct {
 	ID       string          `json:"id"`
 	OrgID    string          `json:"orgId"`
 	HostID   string          `json:"hostId"`
@@ -128,42 +128,42 @@ type ContextRow struct {
 	Dormant bool `json:"dormant,omitempty"`
 }
 
-// ContextID returns the ID of an application's installation on a host. It is always the same, so that the
+// InstallationID returns the ID of an application's installation on a host. It is always the same, so that the
 // installation's settings survive a change of roles.
-func ContextID(hostID, appID string) string {
+func InstallationID(hostID, appID string) string {
 	sum := sha256.Sum256([]byte(hostID + "/" + appID))
 	return NewUUID(bytes.NewReader(sum[:]))
 }
 
-// DormantContextsOf returns the range of the dormant installations of a host or of an application.
-func DormantContextsOf(id string) string { return "dormant/" + id }
+// DormantInstallationsOf returns the range of the dormant installations of a host or of an application.
+func DormantInstallationsOf(id string) string { return "dormant/" + id }
 
-// Table names the table of application contexts.
-func (*ContextRow) Table() string { return "context" }
+// Table names the table of installations.
+func (*InstallationRow) Table() string { return "context" }
 
-// Key returns the context's id.
-func (c *ContextRow) Key() string { return c.ID }
+// Key returns the installation's id.
+func (c *InstallationRow) Key() string { return c.ID }
 
-// Ranges lists the context under its host, under its application, and under the unique pair of both.
-func (c *ContextRow) Ranges() []string {
+// Ranges lists the installation under its host, under its application, and under the unique pair of both.
+func (c *InstallationRow) Ranges() []string {
 	if c.Dormant {
-		return []string{DormantContextsOf(c.HostID), DormantContextsOf(c.AppID)}
+		return []string{DormantInstallationsOf(c.HostID), DormantInstallationsOf(c.AppID)}
 	}
 
-	return []string{ContextsOf(c.HostID), ContextsOfApplication(c.AppID), ContextOf(c.HostID, c.AppID)}
+	return []string{InstallationsOf(c.HostID), InstallationsOfApplication(c.AppID), InstallationOf(c.HostID, c.AppID)}
 }
 
 // Parent returns the host.
-func (c *ContextRow) Parent() (table, key string) { return "host", c.HostID }
+func (c *InstallationRow) Parent() (table, key string) { return "host", c.HostID }
 
-// ContextsOf returns the range of a host's application contexts.
-func ContextsOf(hostID string) string { return ObjectsOf(hostID) }
+// InstallationsOf returns the range of a host's installations.
+func InstallationsOf(hostID string) string { return ObjectsOf(hostID) }
 
-// ContextsOfApplication returns the range of an application's contexts.
-func ContextsOfApplication(appID string) string { return "app/" + appID }
+// InstallationsOfApplication returns the range of an application's installations.
+func InstallationsOfApplication(appID string) string { return "app/" + appID }
 
-// ContextOf returns the unique range of an application on a host.
-func ContextOf(hostID, appID string) string { return "hostapp/" + hostID + "/" + appID }
+// InstallationOf returns the unique range of an application on a host.
+func InstallationOf(hostID, appID string) string { return "hostapp/" + hostID + "/" + appID }
 
 // HostMode says whether Muster may change a host.
 type HostMode string

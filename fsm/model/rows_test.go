@@ -31,7 +31,7 @@ func rows(org, env, host, id, name string) []row {
 		&model.EnvironmentRow{Object: object(env, org)},
 		&model.HostRow{Object: object(host, env)},
 		&model.MachineRow{ID: id, OrgID: org, HostID: host},
-		&model.ContextRow{ID: id, OrgID: org, HostID: host, AppID: "A" + id},
+		&model.InstallationRow{ID: id, OrgID: org, HostID: host, AppID: "A" + id},
 		&model.ApplicationRow{Templated: model.Templated{Object: object(id, org)}},
 		&model.PlatformRow{Templated: model.Templated{Object: object(id, org)}},
 		&model.DistributionRow{Templated: model.Templated{Object: object(id, org)}},
@@ -221,7 +221,7 @@ func TestUniqueNamesDoNotOverlap(t *testing.T) {
 		"key":         {model.ObjectNamed("O", "ab"), model.ObjectNamed("Oa", "b")},
 		"change":      {model.ChangeNumbered("H", 11), model.ChangeNumbered("H1", 1)},
 		"setting":     {model.SettingKey("O", "ab"), model.SettingKey("Oa", "b")},
-		"context":     {model.ContextOf("H", "ab"), model.ContextOf("Ha", "b")},
+		"context":     {model.InstallationOf("H", "ab"), model.InstallationOf("Ha", "b")},
 	} {
 		if pair[0] == pair[1] {
 			t.Errorf("%s: two names give the range %s", what, pair[0])

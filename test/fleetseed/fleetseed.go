@@ -128,8 +128,8 @@ func (s *seeder) createHosts(tx *state.Tx, first, end int) error {
 		}
 
 		appID := s.ids[role(i)]
-		installed := &model.ContextRow{
-			ID:      model.ContextID(h.ID, appID),
+		installed := &model.InstallationRow{
+			ID:      model.InstallationID(h.ID, appID),
 			OrgID:   s.orgID,
 			HostID:  h.ID,
 			AppID:   appID,

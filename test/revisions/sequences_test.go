@@ -64,7 +64,7 @@ func TestNewMachineGetsAHeldApplicationInItsTurn(t *testing.T) {
 
 	// A cancel would leave such an installation behind, without its application.
 	view := revisionrules.ViewOf(s.db.Local(), p4.hostID)
-	for _, installed := range state.List[model.ContextRow](view, model.ContextsOf(p4.hostID)) {
+	for _, installed := range state.List[model.InstallationRow](view, model.InstallationsOf(p4.hostID)) {
 		if _, ok := state.Get[model.ApplicationRow](view, installed.AppID); !ok {
 			t.Error("the view of p4 has an installation before it has the application")
 		}

@@ -162,7 +162,7 @@ func factsMove(tx *state.Tx, old *model.FactsRow) *move {
 	m.delta.AddKeys(model.Owner{Level: model.LevelHost, OrgID: old.OrgID, ID: old.HostID}, plan.FactsVariable)
 
 	// An application can hold earlier properties without reading any fact.
-	for _, installed := range plan.ContextsByPosition(revision.ViewOf(tx, old.HostID), old.HostID) {
+	for _, installed := range plan.InstallationsByPosition(revision.ViewOf(tx, old.HostID), old.HostID) {
 		if _, isHeld := old.Held[installed.ID]; isHeld {
 			m.delta.AppIDs = append(m.delta.AppIDs, installed.AppID)
 		}
@@ -203,14 +203,14 @@ func changedFacts(old, updated map[string]json.RawMessage) (names []string) {
 // ApplyWithNewFacts queues all resources of an application on a host. An application holds on to earlier facts of the
 // machine if the new ones would remove a resource. In that case this function switches to the current ones, and
 // resources that it no longer declares with them are removed.
-func ApplyWithNewFacts(tx *state.Tx, installed *model.ContextRow) error {
+func ApplyWithNewFacts(tx *state.Tx, installed *model.InstallationRow) error {
 	view, err := CurrentView(tx, installed.HostID)
 	if err != nil {
 		return err
 	}
 
 	// The host may not have had its turn in the rollout that installs the application.
-	installed, ok := state.Find[model.ContextRow](view, model.ContextOf(installed.HostID, installed.AppID))
+	installed, ok := state.Find[model.InstallationRow](view, model.InstallationOf(installed.HostID, installed.AppID))
 	if !ok {
 		return nil
 	}

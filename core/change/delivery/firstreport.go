@@ -153,14 +153,14 @@ func authorizedSecrets(tx *state.Tx, host *model.HostRow, row *model.FactsRow) (
 	}
 
 	// An application that cannot be rendered with the complete decoy may know which kind of system it runs on.
-	remaining := plan.ContextsByPosition(view, host.ID)
+	remaining := plan.InstallationsByPosition(view, host.ID)
 	for _, keepsSystem := range []bool{false, true} {
 		decoy, err := newDecoy(tx, host, row, keepsSystem)
 		if err != nil {
 			return nil, err
 		}
 
-		remaining = slices.DeleteFunc(remaining, func(installed *model.ContextRow) bool {
+		remaining = slices.DeleteFunc(remaining, func(installed *model.InstallationRow) bool {
 			secrets, isComplete := plan.SecretsOfInstallation(withFacts(view, decoy), installed)
 			if isComplete || keepsSystem {
 				maps.Copy(authorized, secrets)

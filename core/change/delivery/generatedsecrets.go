@@ -17,7 +17,7 @@ import (
 // parameter has "generate" and no setting provides its value. The secrets become host settings with the key
 // APPLICATION:KEY, so that they survive uninstalling, and are not versioned. They are added to earlier as absent rows.
 func generateSecrets(tx *state.Tx, view revision.View, earlier *state.RowSet) error {
-	for _, installed := range plan.ContextsByPosition(view, view.HostID()) {
+	for _, installed := range plan.InstallationsByPosition(view, view.HostID()) {
 		owner := model.Owner{Level: model.LevelHost, OrgID: installed.OrgID, ID: installed.HostID}
 		for _, param := range plan.MissingSecrets(view, installed) {
 			secret := newGeneratedSetting(tx, owner, resolve.GeneratedKey(view, installed, param.Key), param.Generate)

@@ -175,7 +175,7 @@ func isPair(a, b *model.HostOrder) bool {
 
 func hasAnyApplication(r state.Reader, hostID string, appIDs []string) bool {
 	return slices.ContainsFunc(appIDs, func(appID string) bool {
-		_, ok := state.Find[model.ContextRow](r, model.ContextOf(hostID, appID))
+		_, ok := state.Find[model.InstallationRow](r, model.InstallationOf(hostID, appID))
 		return ok
 	})
 }

@@ -296,11 +296,11 @@ func isOutdated(tx *state.Tx, m *move, hostID string) bool {
 	}
 
 	lacksInstallation := func(appID string) bool {
-		_, ok := state.Find[model.ContextRow](is, model.ContextOf(hostID, appID))
+		_, ok := state.Find[model.InstallationRow](is, model.InstallationOf(hostID, appID))
 		return !ok
 	}
 
-	lacksSecret := func(installed *model.ContextRow) bool { return len(plan.MissingSecrets(is, installed)) > 0 }
+	lacksSecret := func(installed *model.InstallationRow) bool { return len(plan.MissingSecrets(is, installed)) > 0 }
 	return slices.ContainsFunc(lookup.Membership(is, hostID).AppIDs, lacksInstallation) ||
-		slices.ContainsFunc(plan.ContextsByPosition(is, hostID), lacksSecret)
+		slices.ContainsFunc(plan.InstallationsByPosition(is, hostID), lacksSecret)
 }

@@ -157,8 +157,8 @@ func (p *membershipPlanner) retainUnmatched(next *model.MembershipRow, old model
 		}
 
 		apps := slices.DeleteFunc(slices.Clone(role.AppIDs), func(id string) bool {
-			ctx, installed := state.Find[model.ContextRow](p.r, model.ContextOf(next.HostID, id))
-			return !installed || !ctx.ByRole || slices.Contains(fromMatching, id)
+			installation, installed := state.Find[model.InstallationRow](p.r, model.InstallationOf(next.HostID, id))
+			return !installed || !installation.ByRole || slices.Contains(fromMatching, id)
 		})
 
 		if len(apps) > 0 {
@@ -355,10 +355,10 @@ func checkReleasesNothing(tx *state.Tx, m *move) error {
 func applyMembership(tx *state.Tx, view revision.View, earlier *state.RowSet, old, next model.MembershipRow) error {
 	var outdated []string // IDs of applications
 	for _, appID := range appendNew(slices.Clone(next.AppIDs), old.AppIDs...) {
-		_, isInstalled := state.Find[model.ContextRow](view, model.ContextOf(next.HostID, appID))
+		_, isInstalled := state.Find[model.InstallationRow](view, model.InstallationOf(next.HostID, appID))
 		if !isInstalled || slices.Contains(old.AppIDs, appID) != slices.Contains(next.AppIDs, appID) {
 			outdated = append(outdated, appID)
-			earlier.Capture(view, state.NameOf(&model.ContextRow{ID: model.ContextID(next.HostID, appID)}))
+			earlier.Capture(view, state.NameOf(&model.InstallationRow{ID: model.InstallationID(next.HostID, appID)}))
 		}
 	}
 
@@ -382,10 +382,10 @@ func applyMembership(tx *state.Tx, view revision.View, earlier *state.RowSet, ol
 // retired installation keeps its settings, because only a revision may delete them.
 func followMembership(tx *state.Tx, m model.MembershipRow, appID string) error {
 	isAssigned := slices.Contains(m.AppIDs, appID)
-	installed, ok := state.Edit[model.ContextRow](tx, model.ContextID(m.HostID, appID))
+	installed, ok := state.Edit[model.InstallationRow](tx, model.InstallationID(m.HostID, appID))
 	switch {
 	case !ok && isAssigned:
-		installed = NewContext(tx, m.OrgID, m.HostID, appID)
+		installed = NewInstallation(tx, m.OrgID, m.HostID, appID)
 		installed.ByRole = true
 	case !ok || !installed.ByRole:
 		return nil
@@ -477,10 +477,10 @@ func FollowFacts(ctx context.Context, store state.Updater, view *state.View, _ s
 	return err
 }
 
-// NewContext returns the row of a new installation. It does not store it.
-func NewContext(r state.Reader, orgID, hostID, appID string) *model.ContextRow {
-	return &model.ContextRow{
-		ID:       model.ContextID(hostID, appID),
+// NewInstallation returns the row of a new installation. It does not store it.
+func NewInstallation(r state.Reader, orgID, hostID, appID string) *model.InstallationRow {
+	return &model.InstallationRow{
+		ID:       model.InstallationID(hostID, appID),
 		OrgID:    orgID,
 		HostID:   hostID,
 		AppID:    appID,
@@ -491,7 +491,7 @@ func NewContext(r state.Reader, orgID, hostID, appID string) *model.ContextRow {
 
 // NextPosition returns the position that puts an installation after all others on a host.
 func NextPosition(r state.Reader, hostID string) (position int) {
-	for _, other := range state.List[model.ContextRow](r, model.ContextsOf(hostID)) {
+	for _, other := range state.List[model.InstallationRow](r, model.InstallationsOf(hostID)) {
 		position = max(position, other.Position+1)
 	}
 
@@ -500,26 +500,26 @@ func NextPosition(r state.Reader, hostID string) (position int) {
 
 // AwaitedInstallation returns the installation of an application that a host's roles assign in the latest state, for a
 // host that has not had its turn yet. The row may not be stored. It returns false if no role assigns the application.
-func AwaitedInstallation(r state.Reader, host *model.HostRow, appName string) (*model.ContextRow, bool) {
+func AwaitedInstallation(r state.Reader, host *model.HostRow, appName string) (*model.InstallationRow, bool) {
 	app, err := lookup.ByName[model.ApplicationRow](r, host.OrgID, appName)
 	if err != nil {
 		return nil, false
 	}
 
 	_, membership := newMembershipPlanner(r, host.OrgID).next(host, causeOfWrite(r, host.ID))
-	return NewContext(r, host.OrgID, host.ID, app.ID), slices.Contains(membership.AppIDs, app.ID)
+	return NewInstallation(r, host.OrgID, host.ID, app.ID), slices.Contains(membership.AppIDs, app.ID)
 }
 
-// CheckNotOfRole returns Conflict if a role that the context's host matches in the latest state assigns the context's
-// application.
-func CheckNotOfRole(tx *state.Tx, ctx *model.ContextRow) error {
-	host, _ := state.Get[model.HostRow](tx, ctx.HostID)
+// CheckNotOfRole returns Conflict if a role that the installation's host matches in the latest state assigns the
+// installation's application.
+func CheckNotOfRole(tx *state.Tx, installation *model.InstallationRow) error {
+	host, _ := state.Get[model.HostRow](tx, installation.HostID)
 	_, m := newMembershipPlanner(tx, host.OrgID).next(host, causeOfWrite(tx.Before(), host.ID))
 	for _, role := range lookup.Roles(tx, m.Roles) {
-		if slices.Contains(role.AppIDs, ctx.AppID) && !slices.Contains(m.Kept, role.ID) {
+		if slices.Contains(role.AppIDs, installation.AppID) && !slices.Contains(m.Kept, role.ID) {
 			return model.Errorf(model.Conflict,
 				"the role %q gives this host the application %q: take the host out of the role, or the application",
-				role.Name, lookup.ApplicationName(tx, ctx.AppID))
+				role.Name, lookup.ApplicationName(tx, installation.AppID))
 		}
 	}
 

@@ -182,7 +182,7 @@ func acceptFirstFacts(tx *state.Tx, old *model.FactsRow) error {
 	m := &move{orgID: old.OrgID, rows: &state.RowSet{}}
 	m.rows.Capture(view, state.NameOf(old))
 	m.delta.HostIDs = []string{old.HostID}
-	for _, installed := range plan.ContextsByPosition(view, old.HostID) {
+	for _, installed := range plan.InstallationsByPosition(view, old.HostID) {
 		m.delta.ForcedApps = model.Union(m.delta.ForcedApps, []string{installed.AppID})
 	}
 

@@ -128,7 +128,7 @@ func isForNewMachine(tx *state.Tx, diff revision.Diff, name state.RowName) bool 
 
 	// The installation of a new application must not get ahead of the application.
 	row := cmp.Or(diff.After.Row(r, name), diff.Before.Row(r, name))
-	if installed, ok := row.(*model.ContextRow); ok {
+	if installed, ok := row.(*model.InstallationRow); ok {
 		_, existed := state.Get[model.ApplicationRow](tx.Before(), installed.AppID)
 		return existed
 	}

@@ -227,7 +227,7 @@ func (o *Roster) AwaitsListing(hostID string) bool {
 
 // applicationsOn returns the IDs of the applications in a host's view, with or without the ones that roles assign.
 func applicationsOn(view revision.View, withAssigned bool) (ids []string) {
-	for _, installed := range plan.ContextsByPosition(view, view.HostID()) {
+	for _, installed := range plan.InstallationsByPosition(view, view.HostID()) {
 		if withAssigned || !installed.ByRole {
 			ids = append(ids, installed.AppID)
 		}

@@ -110,8 +110,8 @@ func writtenSubjects(tx *state.Tx) hostSubjects {
 		written.addSetting(r, cmp.Or(c.New, c.Old))
 	}
 
-	for _, c := range state.Changed[model.ContextRow](tx) {
-		written.addContext(r, c)
+	for _, c := range state.Changed[model.InstallationRow](tx) {
+		written.addInstallation(r, c)
 	}
 
 	for _, c := range state.Changed[model.HostRow](tx) {
@@ -143,23 +143,23 @@ func (s hostSubjects) addSetting(r state.Reader, setting *model.SettingRow) {
 		s.add(setting.Owner.ID, model.HostAction{Action: "set", Key: setting.Name})
 	}
 
-	if ctx, ok := state.Get[model.ContextRow](r, setting.Owner.ID); ok {
-		app := lookup.ApplicationName(r, ctx.AppID)
-		s.add(ctx.HostID, model.HostAction{Action: "set", Application: app, Key: setting.Name})
+	if installation, ok := state.Get[model.InstallationRow](r, setting.Owner.ID); ok {
+		app := lookup.ApplicationName(r, installation.AppID)
+		s.add(installation.HostID, model.HostAction{Action: "set", Application: app, Key: setting.Name})
 	}
 }
 
-// addContext records an application that was installed, uninstalled or reconfigured.
-func (s hostSubjects) addContext(r state.Reader, c state.RowChange[model.ContextRow]) {
-	ctx := cmp.Or(c.New, c.Old)
-	app := lookup.ApplicationName(r, ctx.AppID)
+// addInstallation records an application that was installed, uninstalled or reconfigured.
+func (s hostSubjects) addInstallation(r state.Reader, c state.RowChange[model.InstallationRow]) {
+	installation := cmp.Or(c.New, c.Old)
+	app := lookup.ApplicationName(r, installation.AppID)
 	if c.Old == nil || c.New == nil {
-		s.add(ctx.HostID, model.HostAction{Action: "install", Application: app})
+		s.add(installation.HostID, model.HostAction{Action: "install", Application: app})
 		return
 	}
 
 	for _, service := range switchedServices(c.Old, c.New) {
-		s.add(ctx.HostID, model.HostAction{Action: "service", Verb: "enable", Application: app, Name: service.Name})
+		s.add(installation.HostID, model.HostAction{Action: "service", Verb: "enable", Application: app, Name: service.Name})
 	}
 }
 
@@ -195,10 +195,12 @@ func (s hostSubjects) addMachine(c state.RowChange[model.MachineRow]) {
 	}
 }
 
-// switchedServices returns the overrides of services that only one of two contexts has.
-func switchedServices(a, b *model.ContextRow) []model.ServiceSwitch {
-	in := func(ctx *model.ContextRow, s model.ServiceSwitch) bool {
-		return slices.ContainsFunc(ctx.Services, func(other model.ServiceSwitch) bool { return reflect.DeepEqual(s, other) })
+// switchedServices returns the overrides of services that only one of two installations has.
+func switchedServices(a, b *model.InstallationRow) []model.ServiceSwitch {
+	in := func(installation *model.InstallationRow, s model.ServiceSwitch) bool {
+		return slices.ContainsFunc(installation.Services, func(other model.ServiceSwitch) bool {
+			return reflect.DeepEqual(s, other)
+		})
 	}
 	return slices.DeleteFunc(slices.Concat(a.Services, b.Services), func(s model.ServiceSwitch) bool {
 		return in(a, s) && in(b, s)

@@ -40,7 +40,7 @@ func IntroducedApplications(tx *state.Tx, envIDs []string) (apps []*model.Applic
 
 		seen[app.ID] = true
 		installedIn := map[string]bool{}
-		for _, installed := range state.List[model.ContextRow](tx.Before(), model.ContextsOfApplication(app.ID)) {
+		for _, installed := range state.List[model.InstallationRow](tx.Before(), model.InstallationsOfApplication(app.ID)) {
 			if host, ok := state.Get[model.HostRow](tx.Before(), installed.HostID); ok {
 				installedIn[host.EnvID()] = true
 			}
@@ -85,7 +85,7 @@ func assignmentsOf(tx *state.Tx) (all []assignment) {
 func assignedBy(r state.Reader, row state.Row) (all []assignment) {
 	var appIDs []string
 	switch row := row.(type) {
-	case *model.ContextRow:
+	case *model.InstallationRow:
 		appIDs = []string{row.AppID}
 	case *model.RoleRow:
 		appIDs = row.AppIDs

@@ -5,8 +5,8 @@
 // A request only validates and stores rows. Package delivery then records them as a revision and
 // plans the changes for hosts.
 //
-// A context is an application installed on a host. A change is a list of tasks queued for a host's agent, and a draft
-// is a change that has been planned but not stored. See DESIGN.md.
+// An installation is an application installed on a host. A change is a list of tasks queued for a host's agent, and a
+// draft is a change that has been planned but not stored. See DESIGN.md.
 package orchestrate
 
 import (
@@ -25,9 +25,12 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// provisionedContext looks up an application in a host's view, and checks that the host has an agent to send changes
-// to. It can fail with a NotFound error, or a Conflict error if the host has no machine, or its agent has not enrolled.
-func provisionedContext(tx *state.Tx, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
+// provisionedInstallation looks up an application in a host's view, and checks that the host has an agent to send
+// changes to. It can fail with a NotFound error, or a Conflict error if the host has no machine, or its agent has not
+// enrolled.
+func provisionedInstallation(
+	tx *state.Tx, orgID, hostID, appName string,
+) (*model.InstallationRow, *model.ApplicationRow, error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return nil, nil, err
@@ -38,18 +41,18 @@ func provisionedContext(tx *state.Tx, orgID, hostID, appName string) (*model.Con
 		return nil, nil, err
 	}
 
-	ctx, app, err := plan.Installed(view, orgID, hostID, appName)
+	installation, app, err := plan.Installed(view, orgID, hostID, appName)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	return ctx, app, instances.CheckHasAgent(tx, h)
+	return installation, app, instances.CheckHasAgent(tx, h)
 }
 
 // ApplyFile queues a change that writes one file of an application to a host (contract section 2.1, live actions). It
 // can fail with a NotFound error, or a Conflict error if the host has no agent.
 func ApplyFile(tx *state.Tx, orgID, hostID, appName, file string) (*model.Change, error) {
-	ctx, app, err := provisionedContext(tx, orgID, hostID, appName)
+	installation, app, err := provisionedInstallation(tx, orgID, hostID, appName)
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +62,7 @@ func ApplyFile(tx *state.Tx, orgID, hostID, appName, file string) (*model.Change
 		return nil, model.Errorf(model.NotFound, "application %q has no file %q", appName, file)
 	}
 
-	return delivery.QueueChange(tx, hostID, plan.ApplyResource(revision.ViewOf(tx, hostID), ctx, f))
+	return delivery.QueueChange(tx, hostID, plan.ApplyResource(revision.ViewOf(tx, hostID), installation, f))
 }
 
 // RunServiceAction queues a change that runs an action on one service of an application on a host. The verb is start,
@@ -67,7 +70,7 @@ func ApplyFile(tx *state.Tx, orgID, hostID, appName, file string) (*model.Change
 // that the next full apply does not undo them. It can fail with a NotFound error, an Invalid error for an unknown verb,
 // or a Conflict error if the host has no agent.
 func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string) (*model.Change, error) {
-	installed, app, err := provisionedContext(tx, orgID, hostID, appName)
+	installed, app, err := provisionedInstallation(tx, orgID, hostID, appName)
 	if err != nil {
 		return nil, err
 	}
@@ -108,19 +111,21 @@ func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string
 
 // overrideService makes an installation enable or disable a service. The override is dropped if the application itself
 // already declares that state.
-func overrideService(tx *state.Tx, contextID string, s *model.Service, enabled bool) error {
-	ctx, ok := state.Edit[model.ContextRow](tx, contextID)
+func overrideService(tx *state.Tx, installationID string, s *model.Service, enabled bool) error {
+	installation, ok := state.Edit[model.InstallationRow](tx, installationID)
 	if !ok {
 		return model.Errorf(model.Conflict, "an open rollout uninstalls this application: cancel that rollout first")
 	}
 
-	ctx.Services = slices.DeleteFunc(ctx.Services, func(o model.ServiceSwitch) bool { return o.Name == s.Name })
+	installation.Services = slices.DeleteFunc(installation.Services, func(o model.ServiceSwitch) bool {
+		return o.Name == s.Name
+	})
 	if !s.Switched(enabled) {
-		ctx.Services = append(ctx.Services, model.ServiceSwitch{Name: s.Name, Enabled: &enabled})
+		installation.Services = append(installation.Services, model.ServiceSwitch{Name: s.Name, Enabled: &enabled})
 	}
 
-	ctx.Version++
-	return state.Put(tx, ctx)
+	installation.Version++
+	return state.Put(tx, installation)
 }
 
 // RunPackageAction queues a change that installs or updates one package of an application on a host. The verb is
@@ -128,7 +133,7 @@ func overrideService(tx *state.Tx, contextID string, s *model.Service, enabled b
 // is refused. It can fail with a NotFound error, an Invalid error for an unknown verb, or a Conflict error for such a
 // contradiction or if the host has no agent.
 func RunPackageAction(tx *state.Tx, orgID, hostID, appName, name, verb, version string) (*model.Change, error) {
-	installed, app, err := provisionedContext(tx, orgID, hostID, appName)
+	installed, app, err := provisionedInstallation(tx, orgID, hostID, appName)
 	if err != nil {
 		return nil, err
 	}
@@ -166,7 +171,7 @@ func RunPackageAction(tx *state.Tx, orgID, hostID, appName, name, verb, version 
 // RunHandler queues the actions of a handler. The change is nil if the handler has none. It can fail with a NotFound
 // error, or a Conflict error if the host has no machine.
 func RunHandler(tx *state.Tx, orgID, hostID, appName, handler string) (*model.Change, error) {
-	ctx, app, err := provisionedContext(tx, orgID, hostID, appName)
+	installation, app, err := provisionedInstallation(tx, orgID, hostID, appName)
 	if err != nil {
 		return nil, err
 	}
@@ -181,7 +186,7 @@ func RunHandler(tx *state.Tx, orgID, hostID, appName, handler string) (*model.Ch
 		return nil, err
 	}
 
-	return delivery.QueueChange(tx, hostID, plan.RunHandler(revision.ViewOf(tx, hostID), ctx, h))
+	return delivery.QueueChange(tx, hostID, plan.RunHandler(revision.ViewOf(tx, hostID), installation, h))
 }
 
 // QueueTeardown queues a change that uninstalls all applications from a host's machine, without editing the desired

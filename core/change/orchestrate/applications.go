@@ -231,7 +231,7 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 
 	var hosts []string
 	assignedErr := checkNotAssignedByRole(tx, app)
-	for _, installed := range state.List[model.ContextRow](tx, model.ContextsOfApplication(appID)) {
+	for _, installed := range state.List[model.InstallationRow](tx, model.InstallationsOfApplication(appID)) {
 		if !installed.ByRole || assignedErr != nil {
 			hosts = append(hosts, installed.HostID)
 		}

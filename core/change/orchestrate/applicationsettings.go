@@ -126,13 +126,13 @@ func SharedKeyWarnings(tx *state.Tx) (warnings []string) {
 		}
 	}
 
-	for _, change := range state.Changed[model.ContextRow](tx) {
+	for _, change := range state.Changed[model.InstallationRow](tx) {
 		if change.Old != nil || change.New == nil || change.New.ByRole || len(warnings) >= maxWarnings {
 			continue
 		}
 
 		var others []string
-		for _, installed := range state.List[model.ContextRow](r, model.ContextsOf(change.New.HostID)) {
+		for _, installed := range state.List[model.InstallationRow](r, model.InstallationsOf(change.New.HostID)) {
 			if installed.ID != change.New.ID {
 				others = append(others, installed.AppID)
 			}

@@ -146,7 +146,7 @@ func (d *deletion) row(table, key string) {
 				state.Keys[model.HostgroupRow](d.tx, model.HostgroupsOfHost(key)))
 		}
 
-		d.rows(string(model.LevelContext), model.DormantContextsOf(key))
+		d.rows(string(model.LevelContext), model.DormantInstallationsOf(key))
 	case model.LevelEnvironment:
 		d.removeHostsFromHostgroups(key)
 	case model.LevelOrganization:

@@ -342,8 +342,9 @@ func markObserved(doc *model.PlanHost) {
 
 // lostApplications returns the names of the applications that a host has only in the first of two views.
 func lostApplications(before, after revision.View) (names []string) {
-	for _, installed := range plan.ContextsByPosition(before, before.HostID()) {
-		if _, isKept := state.Find[model.ContextRow](after, model.ContextOf(after.HostID(), installed.AppID)); !isKept {
+	for _, installed := range plan.InstallationsByPosition(before, before.HostID()) {
+		_, isKept := state.Find[model.InstallationRow](after, model.InstallationOf(after.HostID(), installed.AppID))
+		if !isKept {
 			names = append(names, lookup.ApplicationName(before, installed.AppID))
 		}
 	}
@@ -392,7 +393,7 @@ func planInstallation(tx *state.Tx, host *model.HostRow, machine *model.MachineR
 
 	var out []*model.Change
 	view := revision.ViewOf(tx, host.ID)
-	for _, installed := range plan.ContextsByPosition(view, host.ID) {
+	for _, installed := range plan.InstallationsByPosition(view, host.ID) {
 		if draft := plan.Install(view, installed); len(draft.Tasks) > 0 {
 			out = append(out, &model.Change{
 				HostID:      host.ID,

@@ -274,10 +274,10 @@ func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.Hos
 		return nil, err
 	}
 
-	for _, original := range lookup.Contexts(tx, from.OrgID, from.ID) {
+	for _, original := range lookup.Installations(tx, from.OrgID, from.ID) {
 		// The copy may match different roles. Skip an application from a role unless the copy's roles installed it too.
-		if _, installed := state.Find[model.ContextRow](tx, model.ContextOf(to.ID, original.AppID)); original.ByRole &&
-			!installed {
+		_, installed := state.Find[model.InstallationRow](tx, model.InstallationOf(to.ID, original.AppID))
+		if original.ByRole && !installed {
 			continue
 		}
 

@@ -140,7 +140,7 @@ func (r *walker) check() {
 		names[h.EnvID()+h.Name] = true
 		alive[h.ID] = true
 		r.seen[h.ID] = true
-		for _, c := range state.List[model.ContextRow](view, model.ContextsOf(h.ID)) {
+		for _, c := range state.List[model.InstallationRow](view, model.InstallationsOf(h.ID)) {
 			alive[c.ID] = true
 			r.seen[c.ID] = true
 		}
@@ -162,7 +162,7 @@ func (r *walker) check() {
 
 		left := len(state.Keys[model.SettingRow](view, model.SettingsOf(id))) +
 			len(state.Keys[model.GroupRow](view, model.GroupsOf(id))) +
-			len(state.Keys[model.ContextRow](view, model.ContextsOf(id))) +
+			len(state.Keys[model.InstallationRow](view, model.InstallationsOf(id))) +
 			len(state.Keys[model.Change](view, model.ChangesOf(id))) +
 			len(state.Keys[model.DriftRow](view, model.DriftOf(id))) + len(state.Keys[model.Order](view, "host/"+id))
 		_, instance := state.Get[model.MachineRow](view, id)

@@ -262,7 +262,8 @@ func (c *referenceChecker) mayHaveValue(owner model.Owner, key string) bool {
 	}
 
 	return slices.ContainsFunc(c.hostsOf(to), func(hostID string) bool {
-		return isSetAt(hostID) || slices.ContainsFunc(state.Keys[model.ContextRow](c.r, model.ContextsOf(hostID)), isSetAt)
+		return isSetAt(hostID) ||
+			slices.ContainsFunc(state.Keys[model.InstallationRow](c.r, model.InstallationsOf(hostID)), isSetAt)
 	})
 }
 
@@ -292,7 +293,7 @@ func (c *referenceChecker) checkDeleted(tx *state.Tx, deleted model.SecretRef) e
 
 	state.Admit(tx, c.orgID)
 	for _, hostID := range c.hostsOf(from) {
-		for _, installed := range state.List[model.ContextRow](c.r, model.ContextsOf(hostID)) {
+		for _, installed := range state.List[model.InstallationRow](c.r, model.InstallationsOf(hostID)) {
 			if row := c.brokenReference(tx.Before(), installed, key, referring); row != nil {
 				return model.Errorf(model.Conflict, "the setting %q is still in use, because %s refers to it: "+
 					"change that setting first", deleted.Key, strings.SplitN(lookup.Path(c.r, row), "/", 3)[2])
@@ -306,7 +307,7 @@ func (c *referenceChecker) checkDeleted(tx *state.Tx, deleted model.SecretRef) e
 // brokenReference returns one of the referring settings that applies to an installation, if the installation has lost
 // its value for a key. Otherwise it returns nil.
 func (c *referenceChecker) brokenReference(
-	before state.Reader, installed *model.ContextRow, key string, referring []*model.SettingRow,
+	before state.Reader, installed *model.InstallationRow, key string, referring []*model.SettingRow,
 ) *model.SettingRow {
 	owner := lookup.OwnerOf(installed)
 	chain := resolve.ChainOf(c.r, owner)

@@ -105,11 +105,11 @@ func ownersBelow(r state.Reader, orgID, ofID string) []string {
 	// An installation's settings also exist while the host does not have the application.
 	var installations []string
 	for _, hostID := range state.Keys[model.HostRow](r, model.HostsOfOrganization(orgID)) {
-		installations = append(installations, model.ContextID(hostID, ofID))
+		installations = append(installations, model.InstallationID(hostID, ofID))
 	}
 
 	return slices.Concat([]string{ofID},
-		model.Union(installations, state.Keys[model.ContextRow](r, model.ContextsOfApplication(ofID))),
+		model.Union(installations, state.Keys[model.InstallationRow](r, model.InstallationsOfApplication(ofID))),
 		state.Keys[model.PlatformContextRow](r, model.AttachmentsOf(ofID)),
 		state.Keys[model.DistributionContextRow](r, model.AttachmentsOf(ofID)))
 }

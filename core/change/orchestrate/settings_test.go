@@ -61,12 +61,12 @@ func TestValuesMatchTheirSchemas(t *testing.T) {
 	}
 
 	org := w.Owner(model.LevelOrganization, w.Org)
-	ctx := w.Context(host, "one")
+	installation := w.Context(host, "one")
 	w.Do(set(org, `{"key": "port", "value": 9007199254740993}`))
-	w.Do(set(ctx, `{"key": "port", "value": "8080"}`)) // a string that reads as what is required
+	w.Do(set(installation, `{"key": "port", "value": "8080"}`)) // a string that reads as what is required
 	w.Refused(model.Invalid,
 		`setting "port": the value does not match parameter "The port" of application "one": it must be at least 1`,
-		set(ctx, `{"key": "port", "value": 0}`))
+		set(installation, `{"key": "port", "value": 0}`))
 	w.Refused(model.Invalid, "it is a string, and an integer is required", set(org, `{"key": "port", "value": "s3cret"}`))
 	w.Refused(model.Invalid, `setting "own": the value does not match its schema: it is a list, and a string is required`,
 		set(org, `{"key": "own", "value": [1], "schema": {"type": "string"}}`))
@@ -85,7 +85,7 @@ func TestValuesMatchTheirSchemas(t *testing.T) {
 	// A setting that may be meant for any of several applications is valid if one of them accepts it.
 	w.App(`{"name": "two", "parameters": [{"name": "Port", "key": "port", "schema": {"type": "string"}}]}`)
 	w.Do(set(org, `{"key": "port", "value": "http"}`))
-	w.Refused(model.Invalid, "an integer is required", set(ctx, `{"key": "port", "value": "http"}`))
+	w.Refused(model.Invalid, "an integer is required", set(installation, `{"key": "port", "value": "http"}`))
 
 	// The error names only what the host uses.
 	w.Refused(model.Invalid, `of application "two"`,

@@ -49,7 +49,7 @@ func tables() []state.TableDef {
 		objects[model.WebhookRow](sealed), objects[model.NotificationRow](sealed),
 
 		ofOrganization(sealed, state.AuditContent, func(o *model.OrganizationRow) string { return o.ID }),
-		ofOrganization(plaintext, state.AuditContent, func(c *model.ContextRow) string { return c.OrgID }),
+		ofOrganization(plaintext, state.AuditContent, func(c *model.InstallationRow) string { return c.OrgID }),
 		ofOrganization(plaintext, state.AuditContent, func(c *model.PlatformContextRow) string { return c.OrgID }),
 		ofOrganization(plaintext, state.AuditContent, func(c *model.DistributionContextRow) string { return c.OrgID }),
 		ofOrganization(sealed, state.AuditContent, func(s *model.SettingRow) string { return s.Owner.OrgID }),

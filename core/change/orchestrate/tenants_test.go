@@ -108,7 +108,7 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			return err
 		},
 		"context": func(tx *state.Tx) error {
-			_, _, err := lookup.ContextByName(tx, o, h, "full")
+			_, _, err := lookup.InstallationByName(tx, o, h, "full")
 			return err
 		},
 		"context edit": func(tx *state.Tx) error {

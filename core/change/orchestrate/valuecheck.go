@@ -95,8 +95,8 @@ func hostUses(r state.Reader, host model.Owner, id string) bool {
 		return true
 	}
 
-	return slices.ContainsFunc(state.List[model.ContextRow](r, model.ContextsOf(host.ID)),
-		func(c *model.ContextRow) bool { return c.AppID == id })
+	return slices.ContainsFunc(state.List[model.InstallationRow](r, model.InstallationsOf(host.ID)),
+		func(c *model.InstallationRow) bool { return c.AppID == id })
 }
 
 // CheckParameter checks that a parameter's schema is valid, and that it accepts the default and any secret that would

@@ -304,7 +304,7 @@ func (j *judge) heldReason(h *host) string {
 		return ""
 	}
 
-	for _, installed := range state.List[model.ContextRow](j.State, model.ContextsOf(h.Row.ID)) {
+	for _, installed := range state.List[model.InstallationRow](j.State, model.InstallationsOf(h.Row.ID)) {
 		if why := facts.Held[installed.ID].Why; why != "" && j.answersFor(h, installed.AppID) {
 			return "application " + lookup.ApplicationName(j.State, installed.AppID) + ": " + why
 		}

@@ -156,7 +156,8 @@ func (j *judge) isInPaths(h *host, id string) bool {
 	}
 
 	var place lookup.Place
-	for _, table := range []state.Row{&model.HostRow{}, &model.RoleRow{}, &model.ApplicationRow{}, &model.ContextRow{}} {
+	tables := []state.Row{&model.HostRow{}, &model.RoleRow{}, &model.ApplicationRow{}, &model.InstallationRow{}}
+	for _, table := range tables {
 		if row, ok := state.GetRow(j.State, table.Table(), id); ok {
 			place, _ = lookup.PlaceOf(row, j.State)
 		}

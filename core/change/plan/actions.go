@@ -15,17 +15,17 @@ import (
 )
 
 // ApplyResource plans to apply one resource of an application on a host.
-func ApplyResource(r revision.View, ctx *model.ContextRow, res model.Resource) Draft {
-	return planTasks(r, ctx, "", func(p *planner) { p.reapply(res) })
+func ApplyResource(r revision.View, installation *model.InstallationRow, res model.Resource) Draft {
+	return planTasks(r, installation, "", func(p *planner) { p.reapply(res) })
 }
 
 // ApplyResources plans to apply the specified resources of a host again, followed by the handlers that react to them.
 // Resources that no application of the host declares are ignored.
 func ApplyResources(r revision.View, host *model.HostRow, resources []model.Origin) Draft {
 	p := &planner{r: r, next: r, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
-	for _, installed := range ContextsByPosition(r, host.ID) {
-		// setContext makes the application the current one. It fails if the application was deleted.
-		if !p.setContext(installed) {
+	for _, installed := range InstallationsByPosition(r, host.ID) {
+		// setInstallation makes the application the current one. It fails if the application was deleted.
+		if !p.setInstallation(installed) {
 			continue
 		}
 
@@ -50,28 +50,30 @@ func ApplyResources(r revision.View, host *model.HostRow, resources []model.Orig
 }
 
 // RestartService plans to restart one service of an application on a host.
-func RestartService(r revision.View, ctx *model.ContextRow, s *model.Service) Draft {
-	return planTasks(r, ctx, "", func(p *planner) { p.add(p.serviceAction(s, "restart")) })
+func RestartService(r revision.View, installation *model.InstallationRow, s *model.Service) Draft {
+	return planTasks(r, installation, "", func(p *planner) { p.add(p.serviceAction(s, "restart")) })
 }
 
 // ReloadService plans to reload one service of an application on a host.
-func ReloadService(r revision.View, ctx *model.ContextRow, s *model.Service) Draft {
-	return planTasks(r, ctx, "", func(p *planner) { p.add(p.serviceAction(s, "reload")) })
+func ReloadService(r revision.View, installation *model.InstallationRow, s *model.Service) Draft {
+	return planTasks(r, installation, "", func(p *planner) { p.add(p.serviceAction(s, "reload")) })
 }
 
 // RunService plans to start or stop a service without changing its desired state. The agent expects the new state until
 // the service is applied again, so enforcement does not undo it.
-func RunService(r revision.View, ctx *model.ContextRow, s *model.Service, running bool) Draft {
-	wanted := ServiceOn(ctx, s)
+func RunService(r revision.View, installation *model.InstallationRow, s *model.Service, running bool) Draft {
+	wanted := ServiceOn(installation, s)
 	wanted.Running = &running
 	what, want := wanted.Apply()
-	return planTasks(r, ctx, "", func(p *planner) { p.want(p.taskFor(s, VerbApply, what), want) })
+	return planTasks(r, installation, "", func(p *planner) { p.want(p.taskFor(s, VerbApply, what), want) })
 }
 
 // InstallPackage plans to install or update one package of an application on a host. If version is empty, an
 // installation accepts any version and an update takes the latest. The version applies only to this task: afterwards
 // the agent watches the package as the application declares it.
-func InstallPackage(r revision.View, ctx *model.ContextRow, pkg *model.Package, version string, update bool) Draft {
+func InstallPackage(
+	r revision.View, installation *model.InstallationRow, pkg *model.Package, version string, update bool,
+) Draft {
 	description, want := pkg.Apply()
 
 	// Encode the declared state now, before want is modified for this one task.
@@ -88,7 +90,7 @@ func InstallPackage(r revision.View, ctx *model.ContextRow, pkg *model.Package, 
 		description += " to " + version
 	}
 
-	return planTasks(r, ctx, "", func(p *planner) {
+	return planTasks(r, installation, "", func(p *planner) {
 		task := p.taskFor(pkg, VerbApply, description)
 		task.Watch = declared
 		p.notify(&task, pkg.Ref())
@@ -97,23 +99,23 @@ func InstallPackage(r revision.View, ctx *model.ContextRow, pkg *model.Package, 
 }
 
 // RunHandler plans to run one handler of an application on a host.
-func RunHandler(r revision.View, ctx *model.ContextRow, h *model.Handler) Draft {
-	return planTasks(r, ctx, "Run handler "+h.Name, func(p *planner) {
+func RunHandler(r revision.View, installation *model.InstallationRow, h *model.Handler) Draft {
+	return planTasks(r, installation, "Run handler "+h.Name, func(p *planner) {
 		due := triggersOf(h, p.dueTriggers())
 		for _, do := range h.Do {
 			p.action(h, do, func(task *model.Task) { task.Triggers = causesOf(do, due) })
 		}
 
-		if isOnlyInstallHandler(p.app, h) && isInstallationDue(r, ctx.HostID, ctx.AppID) {
-			p.draft.Installs = []string{ctx.AppID}
+		if isOnlyInstallHandler(p.app, h) && isInstallationDue(r, installation.HostID, installation.AppID) {
+			p.draft.Installs = []string{installation.AppID}
 		}
 	})
 }
 
 // planTasks returns a draft with the tasks that add creates. If description is empty, the draft is named after its
 // first task.
-func planTasks(r revision.View, ctx *model.ContextRow, description string, add func(p *planner)) Draft {
-	p := newPlanner(r, ctx)
+func planTasks(r revision.View, installation *model.InstallationRow, description string, add func(p *planner)) Draft {
+	p := newPlanner(r, installation)
 	if p == nil {
 		return Draft{}
 	}
@@ -401,7 +403,7 @@ func retarget(r revision.View, old *model.Change, task *model.Task, dueActions m
 
 // plannerOf returns a planner for an application of a view's host, or nil if the host doesn't have it.
 func plannerOf(view revision.View, appID string) *planner {
-	if installed, ok := state.Find[model.ContextRow](view, model.ContextOf(view.HostID(), appID)); ok {
+	if installed, ok := state.Find[model.InstallationRow](view, model.InstallationOf(view.HostID(), appID)); ok {
 		return newPlanner(view, installed)
 	}
 

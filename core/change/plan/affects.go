@@ -15,10 +15,10 @@ import (
 // of a rollout before they are planned, so it neither renders nor stores anything, and the plan may turn out to be
 // empty.
 func (s *Scope) Affects(was, is revision.View) bool {
-	previous := ContextsByPosition(was, was.HostID())
-	current := ContextsByPosition(is, is.HostID())
-	return len(previous) != len(current) || slices.ContainsFunc(current, func(installed *model.ContextRow) bool {
-		i := slices.IndexFunc(previous, func(old *model.ContextRow) bool { return old.ID == installed.ID })
+	previous := InstallationsByPosition(was, was.HostID())
+	current := InstallationsByPosition(is, is.HostID())
+	return len(previous) != len(current) || slices.ContainsFunc(current, func(installed *model.InstallationRow) bool {
+		i := slices.IndexFunc(previous, func(old *model.InstallationRow) bool { return old.ID == installed.ID })
 		if i < 0 || (!s.Delta.Unsent && slices.Contains(s.editedApps(), installed.AppID)) {
 			return true
 		}
@@ -35,7 +35,7 @@ const manyKeys = 8
 
 // changesValue reports whether a written key that an installation uses is forced, or has another effective value. A
 // value that is overridden closer to the host does not change.
-func (s *Scope) changesValue(was, is revision.View, installed *model.ContextRow) bool {
+func (s *Scope) changesValue(was, is revision.View, installed *model.InstallationRow) bool {
 	app, _ := state.Get[model.ApplicationRow](is, installed.AppID)
 	var keys []string
 	for _, written := range s.places {
@@ -61,7 +61,7 @@ func (s *Scope) changesValue(was, is revision.View, installed *model.ContextRow)
 	})
 }
 
-func (s *Scope) isForcedKey(view revision.View, installed *model.ContextRow, key string) bool {
+func (s *Scope) isForcedKey(view revision.View, installed *model.InstallationRow, key string) bool {
 	return slices.ContainsFunc(s.Delta.ForcedKeys, func(forced model.OwnerKeys) bool {
 		isKey := func(written string) bool { return forced.Owner.BaseKey(written) == key }
 		return slices.ContainsFunc(forced.Keys, isKey) && isWithin(forced.Owner, installed, view)

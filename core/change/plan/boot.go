@@ -61,7 +61,7 @@ func SoftwareOf(latest state.Reader, host *model.HostRow) (packages, services []
 	// The lists are not nil, so that templates receive [] instead of null.
 	packages = []string{}
 	services = []string{}
-	for _, installed := range lookup.Contexts(r, host.OrgID, host.ID) {
+	for _, installed := range lookup.Installations(r, host.OrgID, host.ID) {
 		app, ok := ApplicationOn(r, installed)
 		if !ok {
 			continue

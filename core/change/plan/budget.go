@@ -12,9 +12,9 @@ import (
 // newBudget waits until the organization may start expensive work on r, and returns a budget that ends with the request
 // or background task that r belongs to. It is the only source of budgets in the rules.
 func newBudget(r state.Reader, orgID string) *freemarker.Budget {
-	ctx := state.Admit(r, orgID)
-	state.StopIfDone(ctx)
-	return freemarker.NewBudget(ctx)
+	installation := state.Admit(r, orgID)
+	state.StopIfDone(installation)
+	return freemarker.NewBudget(installation)
 }
 
 // stopIfCanceled abandons the transaction or read if the budget's context has ended. Call it after using a budget,

@@ -99,7 +99,7 @@ func TestExhaustedExpansionIsNotRepeatedAfterARestartUntilItsInputsChange(t *tes
 	// As after a restart, the rows are decoded again, so the cache has nothing for them.
 	w.DB.Restore(t, w.DB.Save(t))
 	view := revision.ViewOf(w.DB.Local(), w.HostID)
-	installed, _ := state.Find[model.ContextRow](view, model.ContextsOf(w.HostID))
+	installed, _ := state.Find[model.InstallationRow](view, model.InstallationsOf(w.HostID))
 
 	var err error
 	if allocated := allocatedMiB(func() { _, err = plan.Expansion(view, installed) }); allocated > 20 {

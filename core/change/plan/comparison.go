@@ -109,7 +109,7 @@ func NotApplied(latest state.Reader, applied *model.AppliedRow) []Unapplied {
 	}
 
 	var out, unfinished []Unapplied
-	for _, installed := range ContextsByPosition(r, applied.HostID) {
+	for _, installed := range InstallationsByPosition(r, applied.HostID) {
 		p := newPlanner(r, installed)
 		if p == nil {
 			continue
@@ -234,10 +234,10 @@ func (c *comparison) differences() (out []Unapplied) {
 	return out
 }
 
-// addConflicts appends the conflicts between a context's draft and the host's other applications to all, skipping any
-// that all already has.
-func addConflicts(all []Unapplied, r revision.View, ctx *model.ContextRow, d Draft) []Unapplied {
-	p := newPlanner(r, ctx)
+// addConflicts appends the conflicts between an installation's draft and the host's other applications to all, skipping
+// any that all already has.
+func addConflicts(all []Unapplied, r revision.View, installation *model.InstallationRow, d Draft) []Unapplied {
+	p := newPlanner(r, installation)
 	if p == nil {
 		return all
 	}
@@ -330,7 +330,7 @@ func (p *planner) removeLeftovers() map[string][]int {
 	files := map[string][]int{}
 	for _, name := range slices.Sorted(maps.Keys(byApp)) {
 		// The application may have been deleted, so plan with an empty stand-in.
-		p.ctx = &model.ContextRow{}
+		p.installation = &model.InstallationRow{}
 		p.app = &model.ApplicationRow{}
 		p.failed = nil
 		p.app.Name = name
@@ -359,8 +359,8 @@ func (p *planner) findLeftovers(a *model.AppliedRow) map[resourceKey]*model.Task
 		}
 	}
 
-	for _, ctx := range ContextsByPosition(p.r, p.host.ID) {
-		if !p.setContext(ctx) {
+	for _, installation := range InstallationsByPosition(p.r, p.host.ID) {
+		if !p.setInstallation(installation) {
 			continue
 		}
 

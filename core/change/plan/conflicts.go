@@ -69,8 +69,8 @@ func (p *planner) conflicts() []string {
 	}
 
 	var found conflictList
-	for _, installed := range ContextsByPosition(r, p.host.ID) {
-		if installed.ID == p.ctx.ID {
+	for _, installed := range InstallationsByPosition(r, p.host.ID) {
+		if installed.ID == p.installation.ID {
 			continue
 		}
 

@@ -6,8 +6,8 @@ import (
 )
 
 // Converge plans to apply all resources of an application, and then to run its handlers for any of the keys.
-func Converge(r revision.View, ctx *model.ContextRow, keys []string) Draft {
-	p := newPlanner(r, ctx)
+func Converge(r revision.View, installation *model.InstallationRow, keys []string) Draft {
+	p := newPlanner(r, installation)
 	if p == nil {
 		return Draft{}
 	}

@@ -96,8 +96,8 @@ func (t *Transition) isUntouched(in TargetEntry) bool {
 }
 
 // installed returns the row of an application that To has.
-func (t *Transition) installed(appID string) *model.ContextRow {
-	row, _ := state.Find[model.ContextRow](t.View, model.ContextOf(t.Host.ID, appID))
+func (t *Transition) installed(appID string) *model.InstallationRow {
+	row, _ := state.Find[model.InstallationRow](t.View, model.InstallationOf(t.Host.ID, appID))
 	return row
 }
 
@@ -123,14 +123,14 @@ var errFailedEarlier = errors.New("the application could not be rendered")
 // recordedPlanner returns a planner that renders a manifest instead of the view.
 func (t *Transition) recordedPlanner(rec *recording, hasFailed bool) *planner {
 	p := &planner{
-		r:          t.View,
-		next:       t.View,
-		host:       t.Host,
-		done:       map[string]int{},
-		draft:      Draft{Contents: map[int][]byte{}},
-		ctx:        rec.installation(),
-		recording:  rec,
-		unexpanded: rec.app,
+		r:            t.View,
+		next:         t.View,
+		host:         t.Host,
+		done:         map[string]int{},
+		draft:        Draft{Contents: map[int][]byte{}},
+		installation: rec.installation(),
+		recording:    rec,
+		unexpanded:   rec.app,
 	}
 	if hasFailed {
 		p.app = rec.app.Unexpanded()
@@ -211,7 +211,7 @@ func (s step) draft() Draft {
 	// If the installation was canceled or deleted, no failure lists the resources that its handlers need.
 	isDue := !s.ByMachine && !s.from.hasFailed() && isInstallationDue(s.View, s.Host.ID, s.to.AppID)
 	if isDue && !e.after.reachedMachine() && len(e.after.failedTasks()) == 0 {
-		return Install(s.View, e.after.ctx)
+		return Install(s.View, e.after.installation)
 	}
 
 	app := s.current.app
@@ -291,7 +291,7 @@ func (s *Scope) Options(t *Transition) (all model.ChangeOptions) {
 	for _, sent := range t.From {
 		var options model.InstallationOptions
 		if in, stays := t.To.find(sent.AppID); !stays {
-			id := model.ContextID(t.Host.ID, sent.AppID)
+			id := model.InstallationID(t.Host.ID, sent.AppID)
 			options.Purge = slices.Contains(s.Delta.Purged, id)
 			options.SkipHandlers = slices.Contains(s.Delta.SkipHandlers, id)
 		} else if !s.Delta.Unsent {

@@ -82,7 +82,7 @@ func overlay(base map[string]any, over json.RawMessage) json.RawMessage {
 // desiredState returns the desired state of a drifted resource, in the API's format (contract section 3.6). It returns
 // nil if the resource is no longer declared. Nothing is rendered, so attributes that are templates are omitted.
 func desiredState(r revision.View, drift *model.DriftRow) map[string]any {
-	installed, ok := state.Find[model.ContextRow](r, model.ContextOf(drift.HostID, drift.AppID))
+	installed, ok := state.Find[model.InstallationRow](r, model.InstallationOf(drift.HostID, drift.AppID))
 	if !ok {
 		return nil
 	}

@@ -47,12 +47,12 @@ func machineFiles(r state.Reader, h *model.HostRow, see resolve.See) (out []mach
 		}
 	}
 
-	if ctx, p, err := lookup.PlatformOf(r, h.OrgID, h.ID); err == nil {
-		add(p, lookup.OwnerOf(ctx))
+	if installation, p, err := lookup.PlatformOf(r, h.OrgID, h.ID); err == nil {
+		add(p, lookup.OwnerOf(installation))
 	}
 
-	if ctx, d, err := lookup.DistributionOf(r, h.OrgID, h.ID); err == nil {
-		add(d, lookup.OwnerOf(ctx))
+	if installation, d, err := lookup.DistributionOf(r, h.OrgID, h.ID); err == nil {
+		add(d, lookup.OwnerOf(installation))
 	}
 
 	return out
@@ -422,7 +422,7 @@ func (o *HostPlan) sidesOf(task *model.Task) (before, after *side) {
 		before.app, _ = rec.expansion(o.Before) // after an error, it declares nothing
 	}
 
-	if installed, ok := state.Find[model.ContextRow](o.After, model.ContextOf(o.Host.ID, task.AppID)); ok {
+	if installed, ok := state.Find[model.InstallationRow](o.After, model.InstallationOf(o.Host.ID, task.AppID)); ok {
 		if app, ok := ApplicationOn(o.After, installed); ok {
 			after = &side{view: o.After, chain: resolve.ListedChain(o.After, lookup.OwnerOf(installed)), app: app}
 		}

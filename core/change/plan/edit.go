@@ -206,9 +206,10 @@ func (d *Draft) FirstRelease() (name string) {
 
 // resourcesOfFailedApps returns the resources that must stay on a machine because they belong to applications that
 // cannot be expanded at the moment. Such an application declares nothing, so its resources are reconstructed from what
-// was applied, what is queued, and its last successful expansion. The context with the ID exceptContext is ignored.
-func resourcesOfFailedApps(r revision.View, hostID, exceptContext string) map[resourceKey]bool {
-	failed := failedApplications(r, hostID, exceptContext)
+// was applied, what is queued, and its last successful expansion. The installation with the ID exceptInstallation is
+// ignored.
+func resourcesOfFailedApps(r revision.View, hostID, exceptInstallation string) map[resourceKey]bool {
+	failed := failedApplications(r, hostID, exceptInstallation)
 	if len(failed) == 0 {
 		return nil
 	}
@@ -221,8 +222,8 @@ func resourcesOfFailedApps(r revision.View, hostID, exceptContext string) map[re
 	}
 
 	// The tasks miss a shared resource that another application has applied.
-	for _, ctx := range ContextsByPosition(r, hostID) {
-		if app, ok := ApplicationOn(r, ctx); ok && failed[ctx.AppID] {
+	for _, installation := range InstallationsByPosition(r, hostID) {
+		if app, ok := ApplicationOn(r, installation); ok && failed[installation.AppID] {
 			for _, res := range app.Document.Resources() {
 				kept[sharedKey(res.Ref().Type, res.Ref().Key)] = true
 			}
@@ -232,16 +233,16 @@ func resourcesOfFailedApps(r revision.View, hostID, exceptContext string) map[re
 	return kept
 }
 
-// failedApplications returns the IDs of a host's applications that cannot be expanded, ignoring one context.
-func failedApplications(r revision.View, hostID, exceptContext string) map[string]bool {
+// failedApplications returns the IDs of a host's applications that cannot be expanded, ignoring one installation.
+func failedApplications(r revision.View, hostID, exceptInstallation string) map[string]bool {
 	failed := map[string]bool{}
-	for _, ctx := range ContextsByPosition(r, hostID) {
-		if ctx.ID == exceptContext {
+	for _, installation := range InstallationsByPosition(r, hostID) {
+		if installation.ID == exceptInstallation {
 			continue
 		}
 
-		if _, err := Expansion(r, ctx); err != nil {
-			failed[ctx.AppID] = true
+		if _, err := Expansion(r, installation); err != nil {
+			failed[installation.AppID] = true
 		}
 	}
 
@@ -265,8 +266,8 @@ func appliedAndOpenTasks(r state.Reader, hostID string) (tasks []model.Task) {
 
 // expansionError returns why an application of a host cannot be expanded; nil if it can, or is not installed.
 func expansionError(r revision.View, hostID, appID string) (err error) {
-	if ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(hostID, appID)); ok {
-		_, err = Expansion(r, ctx)
+	if installation, ok := state.Find[model.InstallationRow](r, model.InstallationOf(hostID, appID)); ok {
+		_, err = Expansion(r, installation)
 	}
 
 	return err

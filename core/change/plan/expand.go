@@ -247,21 +247,21 @@ func (c *compiled) checkDefaults(parameters []model.Parameter) error {
 	return nil
 }
 
-// Expansion returns a context's application, expanded for its host. If the expansion fails, it returns the application
-// without resources, and an Invalid error that names the application, field and host. The row is nil if the application
-// was deleted. It is shared, and must not be modified.
-func Expansion(r revision.View, ctx *model.ContextRow) (*model.ApplicationRow, error) {
-	app, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
+// Expansion returns an installation's application, expanded for its host. If the expansion fails, it returns the
+// application without resources, and an Invalid error that names the application, field and host. The row is nil if the
+// application was deleted. It is shared, and must not be modified.
+func Expansion(r revision.View, installation *model.InstallationRow) (*model.ApplicationRow, error) {
+	app, ok := state.Get[model.ApplicationRow](r, installation.AppID)
 	if !ok || !app.Document.IsTemplate() {
 		return app, nil
 	}
 
-	host, ok := state.Get[model.HostRow](r, ctx.HostID)
+	host, ok := state.Get[model.HostRow](r, installation.HostID)
 	if !ok {
 		return app.Unexpanded(), nil
 	}
 
-	chain := resolve.ListedChain(r, lookup.OwnerOf(ctx))
+	chain := resolve.ListedChain(r, lookup.OwnerOf(installation))
 	expanded, err := expandFor(r, host, app, chain, resolve.SeeAll)
 	if err != nil {
 		return expanded, err
@@ -288,7 +288,7 @@ func checkExpansion(
 
 // MaySetDriftMode reports whether an application of a host may override the host's drift mode. It expands nothing.
 func MaySetDriftMode(r revision.View) bool {
-	return slices.ContainsFunc(ContextsByPosition(r, r.HostID()), func(installed *model.ContextRow) bool {
+	return slices.ContainsFunc(InstallationsByPosition(r, r.HostID()), func(installed *model.InstallationRow) bool {
 		app, ok := state.Get[model.ApplicationRow](r, installed.AppID)
 		return ok && (!app.Document.IsTemplate() || compile(r, app).setsDrift)
 	})
@@ -297,25 +297,25 @@ func MaySetDriftMode(r revision.View) bool {
 // ApplicationOn is like Expansion, for callers that only inspect the result. If the application cannot be expanded, it
 // returns the last successful expansion, because that is what the machine still has. Do not render or apply its
 // resources. It returns false if the application was deleted.
-func ApplicationOn(r revision.View, ctx *model.ContextRow) (*model.ApplicationRow, bool) {
-	app, err := Expansion(r, ctx)
+func ApplicationOn(r revision.View, installation *model.InstallationRow) (*model.ApplicationRow, bool) {
+	app, err := Expansion(r, installation)
 	if err != nil { // the error appears as a failing task when a change is planned
-		app = lastExpansion(r, ctx, app)
+		app = lastExpansion(r, installation, app)
 	}
 
 	return app, app != nil
 }
 
-// Installed finds an application on a host by name, and returns its context and its Expansion. It can fail with a
+// Installed finds an application on a host by name, and returns its installation and its Expansion. It can fail with a
 // NotFound or Invalid error.
-func Installed(r revision.View, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
-	ctx, _, err := lookup.ContextByName(r, orgID, hostID, appName)
+func Installed(r revision.View, orgID, hostID, appName string) (*model.InstallationRow, *model.ApplicationRow, error) {
+	installation, _, err := lookup.InstallationByName(r, orgID, hostID, appName)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	app, err := Expansion(r, ctx)
-	return ctx, app, err
+	app, err := Expansion(r, installation)
+	return installation, app, err
 }
 
 // expandFor expands an application for a host: it evaluates the templates in its fields with the settings that the host

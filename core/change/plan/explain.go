@@ -38,19 +38,19 @@ func Explainer(r state.Reader, o model.Owner, see resolve.See) func(key string) 
 	return func(key string) (model.Explanation, error) { return resolve.ExplainKey(r, o, key, see, computed) }
 }
 
-// defaultsOf returns a function that evaluates a parameter default of a context's application. The function returns a
-// mask if the default reads a secret or a setting that see hides.
-func defaultsOf(r state.Reader, context model.Owner, see resolve.See) func(key string) (json.RawMessage, error) {
+// defaultsOf returns a function that evaluates a parameter default of an installation's application. The function
+// returns a mask if the default reads a secret or a setting that see hides.
+func defaultsOf(r state.Reader, installation model.Owner, see resolve.See) func(key string) (json.RawMessage, error) {
 	public := resolve.See(func(o model.Owner, secret bool) bool { return !secret && see(o, false) })
 	var re *Renderer
 	return func(key string) (json.RawMessage, error) {
 		if re == nil {
-			host, ok := state.Get[model.HostRow](r, resolve.ChainOf(r, context).HostID)
+			host, ok := state.Get[model.HostRow](r, resolve.ChainOf(r, installation).HostID)
 			if !ok {
 				return nil, errors.New("it depends on the host")
 			}
 
-			re = newRenderer(revision.ViewOf(r, host.ID), host, context, public)
+			re = newRenderer(revision.ViewOf(r, host.ID), host, installation, public)
 		}
 
 		read, evaluated := re.derived[key]

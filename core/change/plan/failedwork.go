@@ -153,7 +153,7 @@ func doneKeys(tasks []model.Task) map[string]bool {
 
 // hasAction reports whether the action of a failed task still makes sense in the later view.
 func (t *Transition) hasAction(task *model.Task) bool {
-	installed, ok := state.Find[model.ContextRow](t.View, model.ContextOf(t.View.HostID(), task.AppID))
+	installed, ok := state.Find[model.InstallationRow](t.View, model.InstallationOf(t.View.HostID(), task.AppID))
 	if !ok {
 		return true // it belongs to an uninstallation that has yet to succeed
 	}

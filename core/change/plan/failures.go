@@ -53,7 +53,7 @@ func Failures(r state.Reader, i *model.MachineRow) map[[2]string]failure {
 	view := revision.ViewOf(r, i.HostID)
 	deleteUndeclared(view, i.HostID, left)
 	maps.DeleteFunc(left, func(_ [2]string, f failure) bool {
-		isUninstalled := f.isUncertain && !state.Any[model.ContextRow](view, model.ContextOf(i.HostID, f.AppID))
+		isUninstalled := f.isUncertain && !state.Any[model.InstallationRow](view, model.InstallationOf(i.HostID, f.AppID))
 		return isUninstalled || (f.isExpansion && expansionError(view, i.HostID, f.AppID) == nil)
 	})
 
@@ -177,8 +177,8 @@ func deleteUndeclared(r revision.View, hostID string, left map[[2]string]failure
 	applied := sync.OnceValue(func() map[resourceKey]*model.Task { return appliedTo(r, hostID) })
 	declared := sync.OnceValue(func() map[resourceKey]bool {
 		var docs []*model.Application
-		for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(hostID)) {
-			if app, ok := ApplicationOn(r, ctx); ok {
+		for _, installation := range state.List[model.InstallationRow](r, model.InstallationsOf(hostID)) {
+			if app, ok := ApplicationOn(r, installation); ok {
 				docs = append(docs, &app.Document)
 			}
 		}

@@ -90,8 +90,8 @@ func (p *planner) action(handler *model.Handler, do model.Action, edit func(*mod
 		}
 	case kind == "service" && service != nil && do.Action == "update":
 		p.apply(service)
-	case kind == "service" && service != nil && mayRun(ServiceOn(p.ctx, service)):
-		act(p.serviceHandler(ServiceOn(p.ctx, service), do.Action))
+	case kind == "service" && service != nil && mayRun(ServiceOn(p.installation, service)):
+		act(p.serviceHandler(ServiceOn(p.installation, service), do.Action))
 	}
 
 	p.markAction(handler.Risky, do)

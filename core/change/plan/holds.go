@@ -71,10 +71,10 @@ func (s step) firstDropped(expanded *model.ApplicationRow) string {
 	return ""
 }
 
-// heldFactsReason returns why a context keeps earlier facts, or "".
-func heldFactsReason(r state.Reader, ctx *model.ContextRow) string {
-	if row, ok := state.Get[model.FactsRow](r, ctx.HostID); ok {
-		return row.Held[ctx.ID].Why
+// heldFactsReason returns why an installation keeps earlier facts, or "".
+func heldFactsReason(r state.Reader, installation *model.InstallationRow) string {
+	if row, ok := state.Get[model.FactsRow](r, installation.HostID); ok {
+		return row.Held[installation.ID].Why
 	}
 
 	return ""

@@ -49,7 +49,7 @@ func (s SecretSet) NewSince(known SecretSet) []string {
 // SecretsInView returns the secrets that all applications of a host deliver.
 func SecretsInView(view revision.View) SecretSet {
 	all := SecretSet{}
-	for _, installed := range ContextsByPosition(view, view.HostID()) {
+	for _, installed := range InstallationsByPosition(view, view.HostID()) {
 		secrets, _ := SecretsOfInstallation(view, installed)
 		maps.Copy(all, secrets)
 	}
@@ -59,7 +59,7 @@ func SecretsInView(view revision.View) SecretSet {
 
 // SecretsOfInstallation returns the secrets that one application delivers to a host. isComplete is false if one of its
 // templates fails. Generated secrets don't count, because each host has its own.
-func SecretsOfInstallation(view revision.View, installed *model.ContextRow) (secrets SecretSet, isComplete bool) {
+func SecretsOfInstallation(view revision.View, installed *model.InstallationRow) (secrets SecretSet, isComplete bool) {
 	p := newPlanner(view, installed)
 	if p == nil || p.failed != nil {
 		return nil, false
@@ -127,7 +127,7 @@ type secretSetting struct {
 // secretSettings returns the secret settings that the current application could read, by key. It omits the empty and
 // the generated ones. A setting with references has one element for each of its secret parts.
 func (p *planner) secretSettings() map[string][]secretSetting {
-	chain := resolve.ListedChain(p.r, lookup.OwnerOf(p.ctx))
+	chain := resolve.ListedChain(p.r, lookup.OwnerOf(p.installation))
 	marked := resolve.NewMarks(p.r, p.host.OrgID)
 	settings := map[string][]secretSetting{}
 	for _, setting := range chain.All(p.r) {

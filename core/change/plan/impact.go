@@ -163,7 +163,7 @@ func (x *impact) links(places []revision.Place) {
 	}
 }
 
-// hostOf returns the host of a context, or the owner itself.
+// hostOf returns the host of an installation, or the owner itself.
 func (x *impact) hostOf(o model.Owner) model.Owner {
 	hostID := lookup.HostOfOwner(x.r, o)
 	if hostID == "" {
@@ -175,8 +175,8 @@ func (x *impact) hostOf(o model.Owner) model.Owner {
 
 func (x *impact) host(h *model.HostRow) {
 	if _, ok := state.Get[model.MachineRow](x.r, h.ID); ok {
-		for _, ctx := range sortContexts(state.List[model.ContextRow](x.r, model.ContextsOf(h.ID))) {
-			x.context(h, ctx)
+		for _, installation := range sortInstallations(state.List[model.InstallationRow](x.r, model.InstallationsOf(h.ID))) {
+			x.addInstallation(h, installation)
 		}
 	}
 
@@ -191,9 +191,9 @@ func (x *impact) host(h *model.HostRow) {
 	}
 }
 
-// context adds the impact on one application of a host: the handlers that would run, and the resources that may read
-// the setting but that none of those handlers updates.
-func (x *impact) context(host *model.HostRow, installed *model.ContextRow) {
+// addInstallation adds the impact on one application of a host: the handlers that would run, and the resources that may
+// read the setting but that none of those handlers updates.
+func (x *impact) addInstallation(host *model.HostRow, installed *model.InstallationRow) {
 	app, ok := state.Get[model.ApplicationRow](x.r, installed.AppID)
 	owner := lookup.OwnerOf(installed)
 	keys := x.affectedKeys(owner)
@@ -312,7 +312,7 @@ func (x *impact) handlers(hostRow *model.HostRow, app *model.ApplicationRow, run
 	item.Hosts = append(item.Hosts, host)
 }
 
-// files adds the files of a context that may read one of the keys, except those that handlers write.
+// files adds the files of an installation that may read one of the keys, except those that handlers write.
 func (x *impact) files(h *model.HostRow, o model.Owner, k model.TemplatedRow, keys []string, written map[string]bool) {
 	if len(keys) == 0 {
 		return
@@ -329,7 +329,7 @@ func (x *impact) files(h *model.HostRow, o model.Owner, k model.TemplatedRow, ke
 	}
 }
 
-// other adds a resource of a context, named TYPE/NAME, unless its host is hidden.
+// other adds a resource of an installation, named TYPE/NAME, unless its host is hidden.
 func (x *impact) other(h *model.HostRow, o model.Owner, name string) {
 	if _, ok := x.see(lookup.OwnerOf(h)); !ok {
 		x.out.NoAccessToAllResources = true

@@ -16,7 +16,7 @@ import (
 // clock. It renders nothing, so the digest does not depend on the time or on what a template does with a secret. It
 // returns "" if the application is not installed on the host.
 func InputsDigest(r revision.View, host *model.HostRow, task *model.Task) string {
-	installation, installed := state.Find[model.ContextRow](r, model.ContextOf(host.ID, task.AppID))
+	installation, installed := state.Find[model.InstallationRow](r, model.InstallationOf(host.ID, task.AppID))
 	app, exists := state.Get[model.ApplicationRow](r, task.AppID)
 	if !installed || !exists {
 		return ""

@@ -27,11 +27,18 @@ type RenderError struct {
 }
 
 // Inspect takes the same steps as planning an installation, but continues after errors, and ignores the application's
-// compatibility list. The context's host and application must exist.
-func Inspect(r revision.View, ctx *model.ContextRow) Inspection {
-	p := &planner{r: r, next: r, ctx: ctx, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
-	p.host, _ = state.Get[model.HostRow](r, ctx.HostID)
-	p.unexpanded, _ = state.Get[model.ApplicationRow](r, ctx.AppID)
+// compatibility list. The installation's host and application must exist.
+func Inspect(r revision.View, installation *model.InstallationRow) Inspection {
+	p := &planner{
+		r:            r,
+		next:         r,
+		installation: installation,
+		done:         map[string]int{},
+		draft:        Draft{Contents: map[int][]byte{}},
+	}
+
+	p.host, _ = state.Get[model.HostRow](r, installation.HostID)
+	p.unexpanded, _ = state.Get[model.ApplicationRow](r, installation.AppID)
 
 	result := Inspection{Application: p.unexpanded}
 	if p.unexpanded.Document.IsTemplate() {
@@ -52,7 +59,7 @@ func Inspect(r revision.View, ctx *model.ContextRow) Inspection {
 func (p *planner) expandPartly() (*model.ApplicationRow, []*model.ExpansionError) {
 	app := p.unexpanded
 	withoutSecrets := func(_ model.Owner, secret bool) bool { return !secret }
-	renderer, vars := resolveVariables(p.r, lookup.OwnerOf(p.ctx), withoutSecrets)
+	renderer, vars := resolveVariables(p.r, lookup.OwnerOf(p.installation), withoutSecrets)
 	renderer.load(p.host, vars)
 
 	var failures []*model.ExpansionError

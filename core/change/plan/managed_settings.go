@@ -13,16 +13,16 @@ import (
 	"github.com/muster-hq/muster/internal/slicesx"
 )
 
-// MissingSecrets returns the parameters of a context's application that ask for a generated secret and have no setting
-// yet.
-func MissingSecrets(r revision.View, ctx *model.ContextRow) []model.Parameter {
-	app, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
+// MissingSecrets returns the parameters of an installation's application that ask for a generated secret and have no
+// setting yet.
+func MissingSecrets(r revision.View, installation *model.InstallationRow) []model.Parameter {
+	app, ok := state.Get[model.ApplicationRow](r, installation.AppID)
 	if !ok {
 		return nil
 	}
 
 	return slicesx.Filter(app.Document.Parameters, func(p model.Parameter) bool {
-		return p.Generate > 0 && resolve.ActiveSetting(r, resolve.ChainOf(r, lookup.OwnerOf(ctx)), p.Key) == nil
+		return p.Generate > 0 && resolve.ActiveSetting(r, resolve.ChainOf(r, lookup.OwnerOf(installation)), p.Key) == nil
 	})
 }
 

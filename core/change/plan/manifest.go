@@ -22,7 +22,7 @@ type manifest struct {
 
 // newManifest records the inputs of an installation in a view. chain is the installation's ListedChain.
 func newManifest(
-	tx *state.Tx, view revision.View, installed *model.ContextRow, chain resolve.Chain,
+	tx *state.Tx, view revision.View, installed *model.InstallationRow, chain resolve.Chain,
 ) (*manifest, error) {
 	app := chain.Application()
 	digest, err := storeApplication(tx, view, app)
@@ -100,9 +100,9 @@ func loadRecording(r state.Reader, host *model.HostRow, appID, digest string) *r
 }
 
 // installation returns the row of the installation as it was recorded.
-func (rec *recording) installation() *model.ContextRow {
-	return &model.ContextRow{
-		ID:       model.ContextID(rec.host.ID, rec.app.ID),
+func (rec *recording) installation() *model.InstallationRow {
+	return &model.InstallationRow{
+		ID:       model.InstallationID(rec.host.ID, rec.app.ID),
 		OrgID:    rec.host.OrgID,
 		HostID:   rec.host.ID,
 		AppID:    rec.app.ID,

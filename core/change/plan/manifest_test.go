@@ -32,7 +32,7 @@ func expectCompleteManifest(w *coretest.World, app string) {
 	target, _ := plan.TargetOf(view, hostID)
 	transition := plan.Transition{View: view, Host: w.HostRow(hostID)}
 	got := transition.ApplyRecorded(target[0])
-	want := plan.Apply(view, plan.ContextsByPosition(view, hostID)[0])
+	want := plan.Apply(view, plan.InstallationsByPosition(view, hostID)[0])
 	if slices.ContainsFunc(want.Tasks, func(task model.Task) bool { return task.Fail != "" }) {
 		w.T.Fatalf("the view cannot be rendered: %s", model.ToJSON(want.Tasks))
 	}

@@ -35,7 +35,7 @@ func Manage(view revision.View) Draft {
 	}
 
 	drafts := []Draft{EmptyDraft("Start managing the host")}
-	for _, installed := range ContextsByPosition(view, view.HostID()) {
+	for _, installed := range InstallationsByPosition(view, view.HostID()) {
 		if slices.Contains(applied.Installed, installed.AppID) {
 			drafts = append(drafts, Converge(view, installed, nil))
 		} else {

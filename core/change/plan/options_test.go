@@ -31,7 +31,7 @@ func TestServiceThatIsToBeStoppedIsNeverRestarted(t *testing.T) {
 func TestOptionsOfServicesAndPackagesReachTheAgent(t *testing.T) {
 	t.Parallel()
 	stopped := &model.Service{Name: "s", Service: resourcetype.Service{Enabled: new(true), Running: new(false)}}
-	override := &model.ContextRow{Services: []model.ServiceSwitch{{Name: "s", Enabled: new(true)}}}
+	override := &model.InstallationRow{Services: []model.ServiceSwitch{{Name: "s", Enabled: new(true)}}}
 	for want, r := range map[string]model.Resource{
 		`{"enabled":true,"running":false}`: stopped,
 		`{"enabled":true,"running":true}`:  plan.ServiceOn(override, stopped),

@@ -62,7 +62,7 @@ func HasInstalled(view revision.View, appIDs []string) bool {
 	}
 
 	lacks := func(appID string) bool {
-		_, ok := state.Find[model.ContextRow](view, model.ContextOf(hostID, appID))
+		_, ok := state.Find[model.InstallationRow](view, model.InstallationOf(hostID, appID))
 		return !ok
 	}
 

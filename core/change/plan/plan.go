@@ -67,14 +67,14 @@ func (d *Draft) Size() int {
 
 // planner builds one draft for one host. It works on one application at a time, the current application.
 type planner struct {
-	r     revision.View
-	host  *model.HostRow
-	ctx   *model.ContextRow     // the installation of the current application
-	app   *model.ApplicationRow // the current application, expanded for the host
-	draft Draft
-	files []int          // orderNums of the current application's tasks that restart its services
-	done  map[string]int // orderNums of the draft's tasks, by doneKey
-	data  *Renderer      // created on first use; see renderer
+	r            revision.View
+	host         *model.HostRow
+	installation *model.InstallationRow // the installation of the current application
+	app          *model.ApplicationRow  // the current application, expanded for the host
+	draft        Draft
+	files        []int          // orderNums of the current application's tasks that restart its services
+	done         map[string]int // orderNums of the draft's tasks, by doneKey
+	data         *Renderer      // created on first use; see renderer
 
 	unexpanded *model.ApplicationRow // app before its expansion
 	recording  *recording            // if not nil, app is rendered from it instead of r
@@ -93,34 +93,34 @@ type planner struct {
 }
 
 // newPlanner begins a draft for an application on a host. It returns nil if host or application was deleted.
-func newPlanner(r revision.View, ctx *model.ContextRow) *planner {
+func newPlanner(r revision.View, installation *model.InstallationRow) *planner {
 	p := &planner{r: r, next: r, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
 	var ok bool
-	if p.host, ok = state.Get[model.HostRow](r, ctx.HostID); !ok {
+	if p.host, ok = state.Get[model.HostRow](r, installation.HostID); !ok {
 		return nil
 	}
 
-	if !p.setContext(ctx) {
+	if !p.setInstallation(installation) {
 		return nil
 	}
 
 	return p
 }
 
-// setContext makes another application of the same host the current one. It returns false if that application was
+// setInstallation makes another application of the same host the current one. It returns false if that application was
 // deleted.
-func (p *planner) setContext(ctx *model.ContextRow) bool {
-	app, ok := state.Get[model.ApplicationRow](p.r, ctx.AppID)
+func (p *planner) setInstallation(installation *model.InstallationRow) bool {
+	app, ok := state.Get[model.ApplicationRow](p.r, installation.AppID)
 	if !ok {
 		return false
 	}
 
-	if ctx != p.ctx {
-		p.app, p.failed = Expansion(p.r, ctx)
+	if installation != p.installation {
+		p.app, p.failed = Expansion(p.r, installation)
 		p.appliedUnknown = p.failed != nil
 	}
 
-	p.ctx = ctx
+	p.installation = installation
 	p.unexpanded = app
 	p.recording = nil
 	p.files = nil
@@ -129,8 +129,8 @@ func (p *planner) setContext(ctx *model.ContextRow) bool {
 }
 
 // Install plans the installation of an application on a host: its resources, then its _install handlers.
-func Install(r revision.View, ctx *model.ContextRow) Draft {
-	p := newPlanner(r, ctx)
+func Install(r revision.View, installation *model.InstallationRow) Draft {
+	p := newPlanner(r, installation)
 	if p == nil {
 		return Draft{}
 	}
@@ -155,8 +155,8 @@ func Install(r revision.View, ctx *model.ContextRow) Draft {
 }
 
 // Apply plans to apply all resources of an application, without handlers.
-func Apply(r revision.View, ctx *model.ContextRow) Draft {
-	p := newPlanner(r, ctx)
+func Apply(r revision.View, installation *model.InstallationRow) Draft {
+	p := newPlanner(r, installation)
 	if p == nil {
 		return Draft{}
 	}
@@ -169,14 +169,14 @@ func Apply(r revision.View, ctx *model.ContextRow) Draft {
 func (p *planner) applyExcept(except map[model.ResourceRef]bool) Draft {
 	// Continue with a copy that has an empty draft.
 	p = &planner{
-		r:          p.r,
-		host:       p.host,
-		ctx:        p.ctx,
-		app:        p.app,
-		unexpanded: p.unexpanded,
-		recording:  p.recording,
-		failed:     p.failed,
-		done:       map[string]int{},
+		r:            p.r,
+		host:         p.host,
+		installation: p.installation,
+		app:          p.app,
+		unexpanded:   p.unexpanded,
+		recording:    p.recording,
+		failed:       p.failed,
+		done:         map[string]int{},
 	}
 
 	p.draft = Draft{Description: "Apply application " + p.app.Name, Contents: map[int][]byte{}}
@@ -207,8 +207,8 @@ func Reapply(r revision.View, hostID string) Draft {
 	restartTriggers := p.removeLeftovers()
 	services := map[string]*model.Service{}
 	var failures []model.Task
-	for _, installed := range ContextsByPosition(r, hostID) {
-		if p.setContext(installed) {
+	for _, installed := range InstallationsByPosition(r, hostID) {
+		if p.setInstallation(installed) {
 			if p.failed != nil {
 				failures = append(failures, p.failureTask(p.failed))
 			}
@@ -240,7 +240,7 @@ func Reapply(r revision.View, hostID string) Draft {
 // one with a state, and is updated.
 func (p *planner) restartShared(first map[string]*model.Service) {
 	for i := range p.app.Document.Services {
-		own := ServiceOn(p.ctx, &p.app.Document.Services[i])
+		own := ServiceOn(p.installation, &p.app.Document.Services[i])
 		s, shared := first[own.Name]
 		if !shared || (s.Runs() == nil && own.Runs() != nil) {
 			first[own.Name] = own
@@ -255,8 +255,8 @@ func (p *planner) restartShared(first map[string]*model.Service) {
 }
 
 // sortByRoles moves the installations of the assigned applications to the front, in that order.
-func sortByRoles(contexts []*model.ContextRow, assigned []string) {
-	rank := func(installed *model.ContextRow) int {
+func sortByRoles(installations []*model.InstallationRow, assigned []string) {
+	rank := func(installed *model.InstallationRow) int {
 		if i := slices.Index(assigned, installed.AppID); i >= 0 {
 			return i
 		}
@@ -264,31 +264,32 @@ func sortByRoles(contexts []*model.ContextRow, assigned []string) {
 		return len(assigned)
 	}
 
-	slices.SortStableFunc(contexts, func(a, b *model.ContextRow) int { return rank(a) - rank(b) })
+	slices.SortStableFunc(installations, func(a, b *model.InstallationRow) int { return rank(a) - rank(b) })
 }
 
-// ContextsByPosition lists the applications in a host's view in the order in which they are applied: as its roles
+// InstallationsByPosition lists the applications in a host's view in the order in which they are applied: as its roles
 // assign them, and then the others in order of installation. An application that another one names in followedBy comes
 // after that one.
-func ContextsByPosition(r revision.View, hostID string) []*model.ContextRow {
+func InstallationsByPosition(r revision.View, hostID string) []*model.InstallationRow {
 	hasFollowers := false
 
 	// A new machine receives its own installations immediately, even if their application is not released yet.
-	contexts := slices.DeleteFunc(sortContexts(state.List[model.ContextRow](r, model.ContextsOf(hostID))),
-		func(installed *model.ContextRow) bool {
+	rows := state.List[model.InstallationRow](r, model.InstallationsOf(hostID))
+	installations := slices.DeleteFunc(sortInstallations(rows),
+		func(installed *model.InstallationRow) bool {
 			app, exists := state.Get[model.ApplicationRow](r, installed.AppID)
 			hasFollowers = hasFollowers || (exists && len(app.Document.FollowedBy) > 0)
 			return !exists
 		})
-	if len(contexts) > 1 {
-		sortByRoles(contexts, lookup.Membership(r, hostID).AppIDs)
+	if len(installations) > 1 {
+		sortByRoles(installations, lookup.Membership(r, hostID).AppIDs)
 	}
 
 	if hasFollowers {
-		moveFollowers(r, contexts)
+		moveFollowers(r, installations)
 	}
 
-	return contexts
+	return installations
 }
 
 // resourceKey identifies a resource of a machine.
@@ -468,7 +469,7 @@ func (p *planner) plan(r model.Resource) model.Task {
 func (p *planner) onHost(r model.Resource) (model.Resource, error) {
 	switch r := r.(type) {
 	case *model.Service:
-		return p.withSharedHealth(ServiceOn(p.ctx, r)), nil
+		return p.withSharedHealth(ServiceOn(p.installation, r)), nil
 	case *model.UserResource:
 		return p.userOnHost(*r)
 	}
@@ -545,10 +546,10 @@ func (p *planner) content(file *model.File, task *model.Task, want map[string]an
 	return nil
 }
 
-// ServiceOn returns a service with the override of a context, which replaces both enabled and running.
-func ServiceOn(ctx *model.ContextRow, s *model.Service) *model.Service {
+// ServiceOn returns a service with the override of an installation, which replaces both enabled and running.
+func ServiceOn(installation *model.InstallationRow, s *model.Service) *model.Service {
 	on := *s
-	for _, o := range ctx.Services {
+	for _, o := range installation.Services {
 		if o.Name == s.Name && o.Enabled != nil {
 			on.Enabled = o.Enabled
 			on.Running = nil
@@ -566,8 +567,8 @@ func (p *planner) withSharedHealth(s *model.Service) *model.Service {
 		return s
 	}
 
-	for _, other := range ContextsByPosition(p.r, p.host.ID) {
-		app, _ := state.Get[model.ApplicationRow](p.r, other.AppID) // ContextsByPosition has found it
+	for _, other := range InstallationsByPosition(p.r, p.host.ID) {
+		app, _ := state.Get[model.ApplicationRow](p.r, other.AppID) // InstallationsByPosition has found it
 		hasCheck := slices.ContainsFunc(app.Document.Services, func(s model.Service) bool { return s.Health != "" })
 		if other.AppID == p.app.ID || !hasCheck {
 			continue
@@ -583,16 +584,16 @@ func (p *planner) withSharedHealth(s *model.Service) *model.Service {
 	return s
 }
 
-// hasServiceState reports whether a resource is a service that a context declares as running or stopped.
-func hasServiceState(ctx *model.ContextRow, res model.Resource) bool {
+// hasServiceState reports whether a resource is a service that an installation declares as running or stopped.
+func hasServiceState(installation *model.InstallationRow, res model.Resource) bool {
 	service, isService := res.(*model.Service)
-	return isService && ServiceOn(ctx, service).Runs() != nil
+	return isService && ServiceOn(installation, service).Runs() != nil
 }
 
 // supersedeStateless lets the task of a service with a state be added although the draft already has one that leaves
 // the service as it is.
 func (p *planner) supersedeStateless(res model.Resource, task *model.Task) {
-	if !hasServiceState(p.ctx, res) {
+	if !hasServiceState(p.installation, res) {
 		return
 	}
 
@@ -604,20 +605,20 @@ func (p *planner) supersedeStateless(res model.Resource, task *model.Task) {
 // keepWatchedState stops the task of a service without a state from replacing the state that another application
 // declares. The agent watches only one state for each service.
 func (p *planner) keepWatchedState(res model.Resource, task *model.Task) {
-	if task.Type != model.TypeServices || hasServiceState(p.ctx, res) {
+	if task.Type != model.TypeServices || hasServiceState(p.installation, res) {
 		return
 	}
 
-	others, positions := declarations(p.r, p.host.ID, p.ctx.ID)
+	others, positions := declarations(p.r, p.host.ID, p.installation.ID)
 	i, shared := positions[sharedKey(task.Type, task.Resource)]
-	if shared && others[i].Ref().Key == task.Resource && hasServiceState(others[i].ctx, others[i].Resource) {
+	if shared && others[i].Ref().Key == task.Resource && hasServiceState(others[i].installation, others[i].Resource) {
 		task.Monitor = nil
 	}
 }
 
 // followsFiles reports whether a service of the current application restarts on this host when a file changes.
 func (p *planner) followsFiles(s *model.Service) bool {
-	return p.app.Document.FollowsFiles(s) && mayRun(ServiceOn(p.ctx, s))
+	return p.app.Document.FollowsFiles(s) && mayRun(ServiceOn(p.installation, s))
 }
 
 // addJoiningMembers tells the agent which members of a group may not exist yet, because the application creates them

@@ -341,12 +341,12 @@ func TestDisableIsRemembered(t *testing.T) {
 		return err
 	})
 
-	ctx, _, err := lookup.ContextByName(w.DB.Local(), w.Org, h, "full")
+	installation, _, err := lookup.InstallationByName(w.DB.Local(), w.Org, h, "full")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	if doc := document.ApplicationContext(w.DB.Local(), ctx,
+	if doc := document.ApplicationContext(w.DB.Local(), installation,
 		lookup.Show{}); string(model.ToJSON(doc.Services)) != `[{"name":"on","enabled":false}]` {
 		t.Errorf("overrides %s", model.ToJSON(doc.Services))
 	}

@@ -31,7 +31,7 @@ func Preview(
 
 	owner := lookup.OwnerOf(host)
 	if appName != "" {
-		row, _, err := lookup.ContextByName(r, orgID, hostID, appName)
+		row, _, err := lookup.InstallationByName(r, orgID, hostID, appName)
 		if err != nil {
 			return nil, err
 		}

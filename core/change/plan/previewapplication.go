@@ -30,7 +30,7 @@ func PreviewApplication(
 	}
 
 	owner := lookup.OwnerOf(host)
-	if installed, ok := state.Find[model.ContextRow](r, model.ContextOf(host.ID, app.ID)); ok {
+	if installed, ok := state.Find[model.InstallationRow](r, model.InstallationOf(host.ID, app.ID)); ok {
 		owner = lookup.OwnerOf(installed)
 	}
 

@@ -36,8 +36,8 @@ func TestPreviewMasksThePasswordOfAUser(t *testing.T) {
 		t.Errorf("the preview is %s", text)
 	}
 
-	ctx, _ := state.Find[model.ContextRow](w.DB.Local(), model.ContextsOf(w.HostID))
-	app, err := plan.Expansion(revision.ViewOf(w.DB.Local(), ctx.HostID), ctx)
+	installation, _ := state.Find[model.InstallationRow](w.DB.Local(), model.InstallationsOf(w.HostID))
+	app, err := plan.Expansion(revision.ViewOf(w.DB.Local(), installation.HostID), installation)
 	w.Must(err)
 	if text := string(model.ToJSON(app.Document)); !strings.Contains(text, "hush") {
 		t.Errorf("the preview changed what the host gets: %s", text)

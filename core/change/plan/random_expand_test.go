@@ -195,9 +195,9 @@ func (x *expanding) check(byMachine bool) {
 	view := revision.ViewOf(x.DB.Local(), x.HostID)
 	declared := map[string]map[string]bool{}
 	failed := map[string]bool{}
-	for _, ctx := range plan.ContextsByPosition(view, x.HostID) {
-		name := lookup.ApplicationName(view, ctx.AppID)
-		app, err := plan.Expansion(view, ctx)
+	for _, installation := range plan.InstallationsByPosition(view, x.HostID) {
+		name := lookup.ApplicationName(view, installation.AppID)
+		app, err := plan.Expansion(view, installation)
 		failed[name] = err != nil
 		if err != nil {
 			// The failure has replaced any unsent change, so the machine never gets what only that one declared.

@@ -145,8 +145,8 @@ func (x Reactions) Restarts(r model.Resource) bool {
 // reacting is an application on the planner's host with its reactions.
 type reacting struct {
 	Reactions
-	ctx *model.ContextRow
-	app *model.ApplicationRow
+	installation *model.InstallationRow
+	app          *model.ApplicationRow
 	// reapplied has the resources that a user asked for. Their drift may be an action that failed after a correction.
 	reapplied map[resourceKey]bool
 }
@@ -157,10 +157,10 @@ func (p *planner) reactions() reacting {
 		return reacting{}
 	}
 
-	at := slices.IndexFunc(p.reacting, func(x reacting) bool { return x.ctx.ID == p.ctx.ID })
+	at := slices.IndexFunc(p.reacting, func(x reacting) bool { return x.installation.ID == p.installation.ID })
 	if at < 0 {
 		at = len(p.reacting)
-		p.reacting = append(p.reacting, reacting{ReactionsOf(&p.app.Document), p.ctx, p.app, map[resourceKey]bool{}})
+		p.reacting = append(p.reacting, reacting{ReactionsOf(&p.app.Document), p.installation, p.app, map[resourceKey]bool{}})
 	}
 
 	return p.reacting[at]
@@ -201,7 +201,7 @@ func notifiesService(notifications []string, name string) bool {
 // mayNeedStart reports whether a service must be applied although its declaration is unchanged. A restart or reload
 // starts a service that is down. A handler's command takes their place, but may not do so.
 func (p *planner) mayNeedStart(s *model.Service) bool {
-	if runs := ServiceOn(p.ctx, s).Runs(); runs == nil || !*runs {
+	if runs := ServiceOn(p.installation, s).Runs(); runs == nil || !*runs {
 		return false
 	}
 
@@ -223,17 +223,17 @@ func (p *planner) reapply(r model.Resource) {
 // applications in the draft. The agent runs only the ones that really are due.
 func (p *planner) addReactions() {
 	p.reactions()
-	ctx := p.ctx
+	installation := p.installation
 	app := p.app
 	for _, x := range p.reacting {
-		p.ctx = x.ctx
+		p.installation = x.installation
 		p.app = x.app
 		p.addRestarts()
 		p.addReactionsOf(func(Reaction) bool { return true })
 		p.advanceActions()
 	}
 
-	p.ctx = ctx
+	p.installation = installation
 	p.app = app
 }
 
@@ -254,7 +254,7 @@ func (p *planner) addRestarts() {
 	}
 
 	for i := range own.doc.Services {
-		service := ServiceOn(p.ctx, &own.doc.Services[i])
+		service := ServiceOn(p.installation, &own.doc.Services[i])
 		isReapplied := own.reapplied[resourceKey{model.TypeServices, service.Ref().Key}]
 		if len(files) == 0 || isReapplied || !p.followsFiles(&own.doc.Services[i]) {
 			continue

@@ -75,21 +75,21 @@ func sharedKey(resourceType, id string) resourceKey {
 
 // declaration is a resource of an application on a host.
 type declaration struct {
-	ctx *model.ContextRow
+	installation *model.InstallationRow
 	model.Resource
 }
 
 // declarations returns the resources of a host's applications in the order in which they are applied, and a map from
-// each resource to its index. The context with the ID exceptContext is skipped. If several applications declare a
-// resource, the first takes precedence, as in Reapply. For a service, it is the first that gives it a state.
-func declarations(r revision.View, hostID, exceptContext string) (all []declaration, at map[resourceKey]int) {
+// each resource to its index. The installation with the ID exceptInstallation is skipped. If several applications
+// declare a resource, the first takes precedence, as in Reapply. For a service, it is the first that gives it a state.
+func declarations(r revision.View, hostID, exceptInstallation string) (all []declaration, at map[resourceKey]int) {
 	at = map[resourceKey]int{}
-	for _, ctx := range ContextsByPosition(r, hostID) {
-		if ctx.ID == exceptContext {
+	for _, installation := range InstallationsByPosition(r, hostID) {
+		if installation.ID == exceptInstallation {
 			continue
 		}
 
-		a, _ := Expansion(r, ctx) // see resourcesOfFailedApps
+		a, _ := Expansion(r, installation) // see resourcesOfFailedApps
 		if a == nil {
 			continue
 		}
@@ -98,9 +98,9 @@ func declarations(r revision.View, hostID, exceptContext string) (all []declarat
 			key := sharedKey(res.Ref().Type, res.Ref().Key)
 			if i, ok := at[key]; !ok {
 				at[key] = len(all)
-				all = append(all, declaration{ctx, res})
-			} else if hasServiceState(ctx, res) && !hasServiceState(all[i].ctx, all[i].Resource) {
-				all[i] = declaration{ctx, res}
+				all = append(all, declaration{installation, res})
+			} else if hasServiceState(installation, res) && !hasServiceState(all[i].installation, all[i].Resource) {
+				all[i] = declaration{installation, res}
 			}
 		}
 	}
@@ -126,7 +126,7 @@ type removal struct {
 	others  []declaration       // resources of the host's other applications
 	shared  map[int]bool        // positions in others of the resources that those applications take over
 	files   []int               // tasks that release files or hand them over
-	written map[string][]int    // tasks that hand files over, by the context that gets them
+	written map[string][]int    // tasks that hand files over, by the installation that gets them
 	risky   map[model.ResourceRef]*model.Risky
 	// notifies has what each resource notified while it was declared.
 	notifies map[model.ResourceRef][]string
@@ -203,10 +203,10 @@ func (m *removal) classify(
 ) (own []model.ResourceRef, restarts, afterServices map[model.ResourceRef]bool) {
 	p := m.p
 	var positions map[resourceKey]int
-	m.others, positions = declarations(p.next, p.host.ID, p.ctx.ID)
+	m.others, positions = declarations(p.next, p.host.ID, p.installation.ID)
 	restarts = map[model.ResourceRef]bool{}
 	afterServices = map[model.ResourceRef]bool{}
-	ofFailedApps := resourcesOfFailedApps(p.next, p.host.ID, p.ctx.ID)
+	ofFailedApps := resourcesOfFailedApps(p.next, p.host.ID, p.installation.ID)
 	for _, res := range slices.Backward(resources) {
 		ref := res.Ref()
 		if ofFailedApps[sharedKey(ref.Type, ref.Key)] {
@@ -344,7 +344,7 @@ func (m *removal) handOver(services bool) {
 	p := m.p
 	own := *p
 	defer func() {
-		// The application may be deleted, or come from a manifest, so setContext cannot return to it.
+		// The application may be deleted, or come from a manifest, so setInstallation cannot return to it.
 		own.draft = p.draft
 		own.reacting = p.reacting
 		own.files = nil
@@ -354,11 +354,11 @@ func (m *removal) handOver(services bool) {
 	p.r = p.next
 	for i, d := range m.others {
 		// An application that the same change installs applies all its resources itself.
-		if isService := d.Ref().Type == model.TypeServices; isService != services || p.arriving[d.ctx.ID] {
+		if isService := d.Ref().Type == model.TypeServices; isService != services || p.arriving[d.installation.ID] {
 			continue
 		}
 
-		mayRestart := services && len(m.written[d.ctx.ID]) > 0
+		mayRestart := services && len(m.written[d.installation.ID]) > 0
 		if m.shared[i] || mayRestart {
 			m.applyOther(d, m.shared[i])
 		}
@@ -370,15 +370,15 @@ func (m *removal) handOver(services bool) {
 func (m *removal) applyOther(other declaration, shared bool) {
 	p := m.p
 	p.draft.rendersOthers = true
-	if p.ctx != other.ctx {
-		p.setContext(other.ctx)
+	if p.installation != other.installation {
+		p.setInstallation(other.installation)
 	}
 
 	// p.apply makes a service restart if one of the tasks in p.files changes something.
 	service, isService := other.Resource.(*model.Service)
 	p.files = nil
 	if isService {
-		p.files = m.written[other.ctx.ID]
+		p.files = m.written[other.installation.ID]
 	}
 
 	num := len(p.draft.Tasks)
@@ -390,7 +390,7 @@ func (m *removal) applyOther(other declaration, shared bool) {
 	}
 
 	// A service that is taken over restarts for the files of the application that gives it up.
-	if shared && isService && mayRun(ServiceOn(p.ctx, service)) {
+	if shared && isService && mayRun(ServiceOn(p.installation, service)) {
 		task := &p.draft.Tasks[num]
 		task.Restart = slices.Compact(slices.Sorted(slices.Values(append(m.restartCauses(other.Ref()), task.Restart...))))
 	}
@@ -401,7 +401,7 @@ func (m *removal) applyOther(other declaration, shared bool) {
 
 	if RestartsServices(other.Resource) {
 		m.files = append(m.files, num)
-		m.written[other.ctx.ID] = append(m.written[other.ctx.ID], num)
+		m.written[other.installation.ID] = append(m.written[other.installation.ID], num)
 	}
 }
 

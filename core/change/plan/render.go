@@ -449,12 +449,12 @@ func LoadContent(r state.Reader, k model.TemplatedRow, name string) ([]byte, err
 // NotFound error, or an Invalid error with line and column if the template fails.
 func RenderHostFile(latest state.Reader, orgID, hostID, appName, file string, see resolve.See) ([]byte, error) {
 	r := revision.ViewOf(latest, hostID)
-	ctx, app, err := lookup.ContextByName(r, orgID, hostID, appName)
+	installation, app, err := lookup.InstallationByName(r, orgID, hostID, appName)
 	if err != nil {
 		return nil, err
 	}
 
-	content, _, err := RenderFor(r, app, lookup.OwnerOf(ctx), hostID, file, see, Boot{})
+	content, _, err := RenderFor(r, app, lookup.OwnerOf(installation), hostID, file, see, Boot{})
 	return content, err
 }
 
@@ -463,23 +463,23 @@ type RenderFunc func(r state.Reader, orgID, hostID, file string, see resolve.See
 
 // RenderPlatformFile renders a file of a host's platform as RenderHostFile does.
 func RenderPlatformFile(r state.Reader, orgID, hostID, file string, see resolve.See, boot Boot) ([]byte, error) {
-	ctx, p, err := lookup.PlatformOf(r, orgID, hostID)
+	installation, p, err := lookup.PlatformOf(r, orgID, hostID)
 	if err != nil {
 		return nil, err
 	}
 
-	content, _, err := RenderFor(r, p, lookup.OwnerOf(ctx), hostID, file, see, boot)
+	content, _, err := RenderFor(r, p, lookup.OwnerOf(installation), hostID, file, see, boot)
 	return content, err
 }
 
 // RenderDistributionFile renders a file of a host's distribution as RenderHostFile does.
 func RenderDistributionFile(r state.Reader, orgID, hostID, file string, see resolve.See, boot Boot) ([]byte, error) {
-	ctx, d, err := lookup.DistributionOf(r, orgID, hostID)
+	installation, d, err := lookup.DistributionOf(r, orgID, hostID)
 	if err != nil {
 		return nil, err
 	}
 
-	content, _, err := RenderFor(r, d, lookup.OwnerOf(ctx), hostID, file, see, boot)
+	content, _, err := RenderFor(r, d, lookup.OwnerOf(installation), hostID, file, see, boot)
 	return content, err
 }
 
@@ -495,7 +495,7 @@ func RenderFor(
 	r := revision.ViewOf(latest, hostID)
 
 	// The files that an application declares can depend on the host, so use its expansion for this host.
-	if installed, ok := state.Get[model.ContextRow](r, owner.ID); ok && object.Key() == installed.AppID {
+	if installed, ok := state.Get[model.InstallationRow](r, owner.ID); ok && object.Key() == installed.AppID {
 		app, err := Expansion(r, installed)
 		if err != nil {
 			return nil, nil, err

@@ -10,26 +10,26 @@ import (
 
 // moveFollowers moves each installation that an application names in followedBy behind that application. It ignores
 // the conditions, so that the order doesn't depend on settings. In a cycle, the later installation goes first.
-func moveFollowers(r state.Reader, contexts []*model.ContextRow) {
-	for _, leader := range slices.Clone(contexts) {
+func moveFollowers(r state.Reader, installations []*model.InstallationRow) {
+	for _, leader := range slices.Clone(installations) {
 		app, _ := state.Get[model.ApplicationRow](r, leader.AppID) // the caller has checked that it exists
 		for _, follower := range app.Document.FollowedBy {
-			from := indexOfFollower(r, contexts, follower)
-			to := slices.Index(contexts, leader)
+			from := indexOfFollower(r, installations, follower)
+			to := slices.Index(installations, leader)
 			if from < 0 || from >= to {
 				continue
 			}
 
-			moved := contexts[from]
-			copy(contexts[from:], contexts[from+1:to+1])
-			contexts[to] = moved
+			moved := installations[from]
+			copy(installations[from:], installations[from+1:to+1])
+			installations[to] = moved
 		}
 	}
 }
 
 // indexOfFollower returns the index of the first installation of a follower, or -1.
-func indexOfFollower(r state.Reader, contexts []*model.ContextRow, follower model.Follower) int {
-	return slices.IndexFunc(contexts, func(installed *model.ContextRow) bool {
+func indexOfFollower(r state.Reader, installations []*model.InstallationRow, follower model.Follower) int {
+	return slices.IndexFunc(installations, func(installed *model.InstallationRow) bool {
 		return isFollower(r, []model.Follower{follower}, installed.AppID)
 	})
 }
@@ -58,7 +58,7 @@ func isFollower(r state.Reader, followers []model.Follower, appID string) bool {
 // checkFollowers returns an Invalid error if a host lacks an application that has to follow an expanded one.
 func checkFollowers(r revision.View, host *model.HostRow, expanded *model.ApplicationRow) error {
 	for _, follower := range expanded.Document.FollowedBy {
-		if indexOfFollower(r, state.List[model.ContextRow](r, model.ContextsOf(host.ID)), follower) < 0 {
+		if indexOfFollower(r, state.List[model.InstallationRow](r, model.InstallationsOf(host.ID)), follower) < 0 {
 			return model.Errorf(model.Invalid,
 				"application %s on %s: with these settings, it requires the application %s: add %[3]s to the host's role",
 				expanded.Name, host.Name, follower.Application)

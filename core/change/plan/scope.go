@@ -98,14 +98,14 @@ func (s *Scope) editedApps() []string { return slices.Concat(s.Delta.AppIDs, s.D
 func (s *Scope) Size() (n int) {
 	latest := s.states[0]
 	for _, id := range s.editedApps() {
-		n += len(state.Keys[model.ContextRow](latest, model.ContextsOfApplication(id)))
+		n += len(state.Keys[model.InstallationRow](latest, model.InstallationsOfApplication(id)))
 	}
 
 	s.eachAffectedApp(func(o model.Owner, appID string) {
 		hosts, bounded := s.hostsBelow(o)
 		below := len(hosts)
 		if !bounded || below > 1 {
-			has := len(state.Keys[model.ContextRow](latest, model.ContextsOfApplication(appID)))
+			has := len(state.Keys[model.InstallationRow](latest, model.InstallationsOfApplication(appID)))
 			if !bounded || has < below {
 				below = has
 			}
@@ -133,7 +133,8 @@ func (s *Scope) hostsBelow(o model.Owner) (hosts []string, bounded bool) {
 }
 
 // hostsBelow returns the IDs of the hosts that an owner's settings may affect. It returns false for an organization,
-// whose settings affect all hosts. For a context it returns the context's own ID, which is only good for counting.
+// whose settings affect all hosts. For an installation it returns the installation's own ID, which is only good for
+// counting.
 func hostsBelow(r state.Reader, o model.Owner) ([]string, bool) {
 	switch o.Level {
 	case model.LevelOrganization:
@@ -159,7 +160,7 @@ func (s *Scope) Hosts() []string {
 	hosts := slices.Clone(s.Delta.HostIDs)
 	for _, r := range s.states {
 		for _, id := range s.editedApps() {
-			for _, installed := range state.List[model.ContextRow](r, model.ContextsOfApplication(id)) {
+			for _, installed := range state.List[model.InstallationRow](r, model.InstallationsOfApplication(id)) {
 				hosts = append(hosts, installed.HostID)
 			}
 		}
@@ -167,7 +168,7 @@ func (s *Scope) Hosts() []string {
 
 	s.eachAffectedApp(func(o model.Owner, appID string) {
 		for _, r := range s.states {
-			for _, installed := range s.contextsFor(r, o, appID) {
+			for _, installed := range s.installationsFor(r, o, appID) {
 				if isWithin(o, installed, s.states...) {
 					hosts = append(hosts, installed.HostID)
 				}
@@ -178,22 +179,22 @@ func (s *Scope) Hosts() []string {
 	return model.Union(hosts)
 }
 
-// sortContexts returns the contexts sorted by host and order of installation.
-func sortContexts(cs []*model.ContextRow) []*model.ContextRow {
-	return slices.SortedFunc(slices.Values(cs), func(a, b *model.ContextRow) int {
+// sortInstallations returns the installations sorted by host and order of installation.
+func sortInstallations(cs []*model.InstallationRow) []*model.InstallationRow {
+	return slices.SortedFunc(slices.Values(cs), func(a, b *model.InstallationRow) int {
 		return cmp.Or(cmp.Compare(a.HostID, b.HostID), cmp.Compare(a.Position, b.Position), cmp.Compare(a.ID, b.ID))
 	})
 }
 
-// contextsFor returns candidates for the installations of an application that inherit settings from o. The caller must
-// still filter them with isWithin. It goes through either the owner's hosts or the application's installations,
+// installationsFor returns candidates for the installations of an application that inherit settings from o. The caller
+// must still filter them with isWithin. It goes through either the owner's hosts or the application's installations,
 // whichever are fewer, so that changing a small environment does not read a large organization.
-func (s *Scope) contextsFor(r state.Reader, o model.Owner, appID string) (out []*model.ContextRow) {
+func (s *Scope) installationsFor(r state.Reader, o model.Owner, appID string) (out []*model.InstallationRow) {
 	hosts := []string{o.ID}
 	switch o.Level {
 	case model.LevelHost:
 	case model.LevelContext:
-		if installed, ok := state.Get[model.ContextRow](r, o.ID); ok && installed.AppID == appID {
+		if installed, ok := state.Get[model.InstallationRow](r, o.ID); ok && installed.AppID == appID {
 			out = append(out, installed)
 		}
 
@@ -202,15 +203,16 @@ func (s *Scope) contextsFor(r state.Reader, o model.Owner, appID string) (out []
 		// bounded is false for an organization, whose hosts are not listed.
 		var bounded bool
 		hosts, bounded = s.hostsBelow(o)
-		if all := model.ContextsOfApplication(appID); !bounded || len(hosts) >= len(state.Keys[model.ContextRow](r, all)) {
-			return state.List[model.ContextRow](r, all)
+		all := model.InstallationsOfApplication(appID)
+		if !bounded || len(hosts) >= len(state.Keys[model.InstallationRow](r, all)) {
+			return state.List[model.InstallationRow](r, all)
 		}
 	default:
 		return nil
 	}
 
 	for _, id := range hosts {
-		if installed, ok := state.Find[model.ContextRow](r, model.ContextOf(id, appID)); ok {
+		if installed, ok := state.Find[model.InstallationRow](r, model.InstallationOf(id, appID)); ok {
 			out = append(out, installed)
 		}
 	}
@@ -219,24 +221,24 @@ func (s *Scope) contextsFor(r state.Reader, o model.Owner, appID string) (out []
 }
 
 // isWithin reports whether an installation inherits the settings of an owner in any of the states.
-func isWithin(o model.Owner, ctx *model.ContextRow, states ...state.Reader) bool {
+func isWithin(o model.Owner, installation *model.InstallationRow, states ...state.Reader) bool {
 	return slices.ContainsFunc(states, func(r state.Reader) bool {
 		switch o.Level {
 		case model.LevelOrganization:
-			return ctx.OrgID == o.ID
+			return installation.OrgID == o.ID
 		case model.LevelEnvironment:
-			h, ok := state.Get[model.HostRow](r, ctx.HostID)
+			h, ok := state.Get[model.HostRow](r, installation.HostID)
 			return ok && h.EnvID() == o.ID
 		case model.LevelHost:
-			return ctx.HostID == o.ID
+			return installation.HostID == o.ID
 		case model.LevelHostgroup:
 			g, ok := state.Get[model.HostgroupRow](r, o.ID)
-			return ok && slices.Contains(g.Hosts, ctx.HostID)
+			return ok && slices.Contains(g.Hosts, installation.HostID)
 		case model.LevelRole:
-			return slices.Contains(lookup.Membership(r, ctx.HostID).Roles, o.ID)
+			return slices.Contains(lookup.Membership(r, installation.HostID).Roles, o.ID)
 		}
 
-		return ctx.ID == o.ID
+		return installation.ID == o.ID
 	})
 }
 
@@ -252,12 +254,12 @@ func (s *Scope) Concerns(hostID string) bool {
 	}
 
 	return slices.ContainsFunc(s.states, func(r state.Reader) bool {
-		return slices.ContainsFunc(state.List[model.ContextRow](r, model.ContextsOf(hostID)),
-			func(installed *model.ContextRow) bool { return s.concernsInstallation(r, installed) })
+		return slices.ContainsFunc(state.List[model.InstallationRow](r, model.InstallationsOf(hostID)),
+			func(installed *model.InstallationRow) bool { return s.concernsInstallation(r, installed) })
 	})
 }
 
-func (s *Scope) concernsInstallation(r state.Reader, installed *model.ContextRow) bool {
+func (s *Scope) concernsInstallation(r state.Reader, installed *model.InstallationRow) bool {
 	if slices.Contains(s.editedApps(), installed.AppID) {
 		return true
 	}

@@ -29,7 +29,7 @@ func SecretUses(view revision.View, see resolve.See, skip func(model.SecretRef) 
 	}
 
 	finder := secretFinder{view: view, see: see, skip: skip, locator: resolve.NewLocator(view, host.OrgID)}
-	for _, installed := range ContextsByPosition(view, host.ID) {
+	for _, installed := range InstallationsByPosition(view, host.ID) {
 		uses = append(uses, finder.inApplication(installed)...)
 	}
 
@@ -54,7 +54,7 @@ func (f secretFinder) secretsAt(owner model.Owner) (resolve.Chain, []resolve.Eff
 	return chain, slices.DeleteFunc(f.locator.Secrets(chain), func(e resolve.Effective) bool { return f.skip(e.Stored) })
 }
 
-func (f secretFinder) inApplication(installed *model.ContextRow) (uses []SecretUse) {
+func (f secretFinder) inApplication(installed *model.InstallationRow) (uses []SecretUse) {
 	app, _ := state.Get[model.ApplicationRow](f.view, installed.AppID)
 	chain, secrets := f.secretsAt(lookup.OwnerOf(installed))
 	secrets = slices.DeleteFunc(secrets, func(e resolve.Effective) bool { return !readsAny(f.view, app, []string{e.Key}) })

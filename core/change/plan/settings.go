@@ -50,16 +50,16 @@ func readsAny(r state.Reader, app *model.ApplicationRow, keys []string) bool {
 func installedBelow(r state.Reader, o model.Owner) (apps []string) {
 	switch o.Level {
 	case model.LevelContext:
-		if ctx, ok := state.Get[model.ContextRow](r, o.ID); ok {
-			apps = append(apps, ctx.AppID)
+		if installation, ok := state.Get[model.InstallationRow](r, o.ID); ok {
+			apps = append(apps, installation.AppID)
 		}
 	case model.LevelHost:
-		for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(o.ID)) {
-			apps = append(apps, ctx.AppID)
+		for _, installation := range state.List[model.InstallationRow](r, model.InstallationsOf(o.ID)) {
+			apps = append(apps, installation.AppID)
 		}
 	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup, model.LevelRole:
 		for _, id := range state.Keys[model.ApplicationRow](r, model.ObjectsOf(o.OrgID)) {
-			if state.Any[model.ContextRow](r, model.ContextsOfApplication(id)) {
+			if state.Any[model.InstallationRow](r, model.InstallationsOfApplication(id)) {
 				apps = append(apps, id)
 			}
 		}
@@ -259,7 +259,7 @@ func (p *planner) inputs(declared *model.File) string {
 
 	if p.data.compiled != nil { // list items and computed defaults may depend on any setting
 		uses.Any = true
-		parts = append(parts, declared.Name, model.BindingOf(declared).Each, FactsDigest(p.r, p.host.ID, p.ctx.ID))
+		parts = append(parts, declared.Name, model.BindingOf(declared).Each, FactsDigest(p.r, p.host.ID, p.installation.ID))
 	}
 
 	for _, e := range p.data.chain.All(p.r) {
@@ -275,7 +275,7 @@ func (p *planner) inputs(declared *model.File) string {
 }
 
 // MayRead reports whether the templates of an installation's application may read a key.
-func MayRead(r state.Reader, installed *model.ContextRow, key string) bool {
+func MayRead(r state.Reader, installed *model.InstallationRow, key string) bool {
 	app, ok := state.Get[model.ApplicationRow](r, installed.AppID)
 	return ok && readsAny(r, app, []string{key})
 }

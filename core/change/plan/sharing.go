@@ -14,7 +14,7 @@ import (
 // sharedExpansion is like Expansion, for an installation whose manifest has a digest. Within a transaction, it resolves
 // the settings only for the first host with that manifest.
 func sharedExpansion(
-	view revision.View, installed *model.ContextRow, chain resolve.Chain, digest string,
+	view revision.View, installed *model.InstallationRow, chain resolve.Chain, digest string,
 ) (*model.ApplicationRow, error) {
 	type key struct{ manifest string }
 	if expanded, ok := state.TxCache(view).Get(key{digest}).(*model.ApplicationRow); ok {

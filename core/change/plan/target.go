@@ -76,7 +76,7 @@ func NewTarget(tx *state.Tx, view revision.View) (Target, error) {
 // Retarget returns the target of a view, and stores its manifests. It keeps the installations of the previous target
 // that are outside the scope, unless they have yet to be sent because they differ from the baseline.
 func (s *Scope) Retarget(tx *state.Tx, view revision.View, baseline, previous Target) (Target, error) {
-	installations := ContextsByPosition(view, view.HostID())
+	installations := InstallationsByPosition(view, view.HostID())
 	target := make(Target, len(installations))
 	for i, installed := range installations {
 		sent, _ := baseline.find(installed.AppID)
@@ -102,7 +102,7 @@ func (s *Scope) Retarget(tx *state.Tx, view revision.View, baseline, previous Ta
 
 // covers reports whether the scope may have changed the inputs of an installation. It doesn't ask who owns a written
 // setting, because the host may just have left that owner.
-func (s *Scope) covers(view revision.View, installed *model.ContextRow) bool {
+func (s *Scope) covers(view revision.View, installed *model.InstallationRow) bool {
 	if slices.Contains(s.editedApps(), installed.AppID) {
 		return true
 	}
@@ -119,7 +119,7 @@ func (s *Scope) covers(view revision.View, installed *model.ContextRow) bool {
 }
 
 // record stores the manifest of an installation in a view.
-func record(tx *state.Tx, view revision.View, installed *model.ContextRow) (TargetEntry, error) {
+func record(tx *state.Tx, view revision.View, installed *model.InstallationRow) (TargetEntry, error) {
 	chain := resolve.ListedChain(view, lookup.OwnerOf(installed))
 	m, err := newManifest(tx, view, installed, chain)
 	if err != nil {
@@ -228,7 +228,7 @@ func rebasedMap[V any](sent, old, current map[string]V) map[string]V {
 }
 
 // lastWorking returns the manifest whose resources a machine has while its application cannot be expanded, or nil.
-func lastWorking(r state.Reader, installed *model.ContextRow) *recording {
+func lastWorking(r state.Reader, installed *model.InstallationRow) *recording {
 	target, _ := TargetOf(r, installed.HostID)
 	in, _ := target.find(installed.AppID)
 	host, ok := state.Get[model.HostRow](r, installed.HostID)
@@ -241,7 +241,9 @@ func lastWorking(r state.Reader, installed *model.ContextRow) *recording {
 
 // lastExpansion returns the last successful expansion of an installation, with the name and drift rule that its
 // application has now. If there is none, it returns failed, which declares nothing.
-func lastExpansion(r state.Reader, installed *model.ContextRow, failed *model.ApplicationRow) *model.ApplicationRow {
+func lastExpansion(
+	r state.Reader, installed *model.InstallationRow, failed *model.ApplicationRow,
+) *model.ApplicationRow {
 	rec := lastWorking(r, installed)
 	if rec == nil {
 		return failed

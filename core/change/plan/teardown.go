@@ -13,7 +13,7 @@ import (
 // releases what is left of applications that the host had before. If an earlier teardown has failed, the draft has only
 // the remaining work.
 func Teardown(view revision.View) Draft {
-	installations := ContextsByPosition(view, view.HostID())
+	installations := InstallationsByPosition(view, view.HostID())
 	absent := &state.RowSet{}
 	for _, installed := range installations {
 		absent.PutAbsent(state.NameOf(installed))
@@ -80,10 +80,10 @@ func teardownProgressOf(view revision.View) teardownProgress {
 // addApplication adds the tasks that uninstall the current application of p to a draft.
 func (t teardownProgress) addApplication(draft *Draft, p *planner) {
 	if p.failed != nil {
-		p.fallBackTo(lastWorking(p.r, p.ctx))
+		p.fallBackTo(lastWorking(p.r, p.installation))
 	}
 
-	if !t.started[p.ctx.AppID] {
+	if !t.started[p.installation.AppID] {
 		draft.append(p.uninstall(true, false), func(*model.Task) bool { return true })
 		return
 	}

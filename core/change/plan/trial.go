@@ -29,9 +29,9 @@ type Trial struct {
 
 // NewTrial returns a Trial that masks what see hides.
 func NewTrial(
-	r revision.View, host *model.HostRow, ctx *model.ContextRow, o freemarker.Options, see resolve.See,
+	r revision.View, host *model.HostRow, installation *model.InstallationRow, o freemarker.Options, see resolve.See,
 ) Trial {
-	re, vars := resolveVariables(r, lookup.OwnerOf(ctx), see)
+	re, vars := resolveVariables(r, lookup.OwnerOf(installation), see)
 	t := Trial{Public: map[string]json.RawMessage{}, Budget: re.budget, r: r, host: host, vars: vars, options: o}
 	for key, value := range vars {
 		sources := append([]model.Source{re.source(key)}, re.parts[key]...)

@@ -21,11 +21,11 @@ const (
 	itemVariable  = "item"
 )
 
-// FactsDigest returns the digest of the facts that a context's application is expanded with. These are the host's
-// facts, unless the context keeps earlier ones. It returns "" if the host has no facts.
-func FactsDigest(r state.Reader, hostID, contextID string) string {
+// FactsDigest returns the digest of the facts that an installation's application is expanded with. These are the host's
+// facts, unless the installation keeps earlier ones. It returns "" if the host has no facts.
+func FactsDigest(r state.Reader, hostID, installationID string) string {
 	if row, ok := state.Get[model.FactsRow](r, hostID); ok {
-		if held, ok := row.Held[contextID]; ok {
+		if held, ok := row.Held[installationID]; ok {
 			return held.Digest
 		}
 
@@ -77,12 +77,12 @@ func (re *Renderer) facts(host *model.HostRow) variables {
 		return facts
 	}
 
-	contextID := ""
+	installationID := ""
 	if len(re.chain.Owners) > 0 {
-		contextID = re.chain.Owners[0].ID
+		installationID = re.chain.Owners[0].ID
 	}
 
-	return DecodeFacts(re.r, host.OrgID, FactsDigest(re.r, host.ID, contextID))
+	return DecodeFacts(re.r, host.OrgID, FactsDigest(re.r, host.ID, installationID))
 }
 
 // load sets the data that templates are rendered with to vars. For an application in which any field can be a
@@ -260,7 +260,7 @@ func (p *planner) chain() resolve.Chain {
 		return p.recording.chain(p.r)
 	}
 
-	return resolve.ListedChain(p.r, lookup.OwnerOf(p.ctx))
+	return resolve.ListedChain(p.r, lookup.OwnerOf(p.installation))
 }
 
 // renderer returns the Renderer of the current application.
@@ -309,13 +309,13 @@ func (p *planner) withSecrets(r model.Resource) (model.Resource, []model.Owner, 
 	return r, nil, nil
 }
 
-// WithComputedDefaults returns the settings of a context, with each default that is a template replaced by its value.
-// The values may contain secrets.
+// WithComputedDefaults returns the settings of an installation, with each default that is a template replaced by its
+// value. The values may contain secrets.
 func WithComputedDefaults(
-	latest state.Reader, ctx *model.ContextRow, settings []resolve.Effective,
+	latest state.Reader, installation *model.InstallationRow, settings []resolve.Effective,
 ) []resolve.Effective {
-	r := revision.ViewOf(latest, ctx.HostID)
-	p := newPlanner(r, ctx)
+	r := revision.ViewOf(latest, installation.HostID)
+	p := newPlanner(r, installation)
 	if p == nil {
 		return settings
 	}

@@ -83,7 +83,7 @@ func ExplainKey(
 // and whether any of them is secret.
 func ApplicationCandidates(r state.Reader, o model.Owner, key string, see See) (_ []model.Candidate, isSecret bool) {
 	var ofApplications []model.Candidate
-	for _, installed := range state.List[model.ContextRow](r, model.ContextsOf(o.ID)) {
+	for _, installed := range state.List[model.InstallationRow](r, model.InstallationsOf(o.ID)) {
 		chain := ChainOf(r, lookup.OwnerOf(installed))
 		chosen := ActiveSetting(r, chain, key)
 		if chosen != nil && chosen.Owner.ID != installed.ID && chosen.Name == key {

@@ -156,7 +156,7 @@ func (c Chain) generatedSetting(r state.Reader, key string) *model.SettingRow {
 }
 
 // GeneratedKey returns the key under which a host stores a new secret for a parameter of an application.
-func GeneratedKey(r state.Reader, installed *model.ContextRow, parameter string) string {
+func GeneratedKey(r state.Reader, installed *model.InstallationRow, parameter string) string {
 	app, _ := state.Get[model.ApplicationRow](r, installed.AppID)
 	key := model.QualifiedKey(app.Name, parameter)
 

@@ -139,7 +139,7 @@ func (s *recordedSetting) separateValue(tx *state.Tx) (err error) {
 func (in *Inputs) Chain(r state.Reader, host *model.HostRow, app *model.ApplicationRow) Chain {
 	return Chain{
 		Owners: []model.Owner{
-			{Level: model.LevelContext, OrgID: host.OrgID, ID: model.ContextID(host.ID, app.ID)},
+			{Level: model.LevelContext, OrgID: host.OrgID, ID: model.InstallationID(host.ID, app.ID)},
 			{Level: model.LevelEnvironment, OrgID: host.OrgID, ID: host.EnvID()},
 		},
 		HostID:     host.ID,

@@ -68,7 +68,7 @@ func ListedChain(r state.Reader, o model.Owner) Chain {
 }
 
 // ChainOf returns the owners (objects with settings) whose settings apply at o, nearest first. For an application on a
-// host these are its context, which holds the host's settings for that application, the host, its host groups and
+// host these are its installation, which holds the host's settings for that application, the host, its host groups and
 // roles, the environment and the organization.
 //
 // A platform or distribution context skips host groups and roles, and ends with the platform or distribution itself. A
@@ -91,7 +91,7 @@ func ownersOf(r state.Reader, o model.Owner) Chain {
 		chain.Owners = append(chain.Owners, o)
 		return chain
 	case model.LevelContext:
-		row, ok := state.Get[model.ContextRow](r, current.ID)
+		row, ok := state.Get[model.InstallationRow](r, current.ID)
 		if !ok {
 			return chain
 		}
@@ -157,12 +157,12 @@ func ForApplication(r state.Reader, orgID, hostID, appID string) ([]Effective, e
 		return nil, err
 	}
 
-	ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(hostID, appID))
-	if !ok || ctx.OrgID != orgID {
+	installation, ok := state.Find[model.InstallationRow](r, model.InstallationOf(hostID, appID))
+	if !ok || installation.OrgID != orgID {
 		return nil, model.Errorf(model.NotFound, "the application is not installed on this host")
 	}
 
-	return resolveOwner(r, lookup.OwnerOf(ctx)), nil
+	return resolveOwner(r, lookup.OwnerOf(installation)), nil
 }
 
 // ForDriver returns the effective settings at an owner, by key. For a platform or distribution context these are the
@@ -485,7 +485,7 @@ func ownerBelow(r state.Reader, org *model.OrganizationRow, target model.LinkTar
 		return lookup.OwnerOf(host), true
 	}
 
-	installed, _, err := lookup.ContextByName(r, org.ID, host.ID, target.Application)
+	installed, _, err := lookup.InstallationByName(r, org.ID, host.ID, target.Application)
 	if err != nil {
 		return none, false
 	}
@@ -530,12 +530,12 @@ func ownerInOrganization(r state.Reader, org *model.OrganizationRow, target mode
 // template stays one. A value with references has no single source, so use Explain to mask it. It can fail with a
 // NotFound error.
 func Origin(r state.Reader, orgID, hostID, appName, key string) (model.OriginSetting, error) {
-	ctx, _, err := lookup.ContextByName(r, orgID, hostID, appName)
+	installation, _, err := lookup.InstallationByName(r, orgID, hostID, appName)
 	if err != nil {
 		return model.OriginSetting{}, err
 	}
 
-	c := ChainOf(r, lookup.OwnerOf(ctx))
+	c := ChainOf(r, lookup.OwnerOf(installation))
 	e, ok := c.Get(r, key)
 	if !ok {
 		return model.OriginSetting{}, model.Errorf(model.NotFound, "setting %q has no value for application %q on this host",

@@ -212,10 +212,10 @@ func TestExplain(t *testing.T) {
 	w.App(`{"name": "one", "parameters": [{"name": "The port", "key": "port", "value": 80}]}`)
 	host := w.Host("h", "one")
 	all := resolve.SeeAll
-	ctx := w.Context(host, "one")
+	installation := w.Context(host, "one")
 	explain := func(key string, see resolve.See) model.Explanation {
 		t.Helper()
-		e, err := plan.Explain(w.DB.Local(), ctx, key, see)
+		e, err := plan.Explain(w.DB.Local(), installation, key, see)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -266,7 +266,7 @@ func TestExplain(t *testing.T) {
 		t.Errorf("masked: %+v", m)
 	}
 
-	if _, err := plan.Explain(w.DB.Local(), ctx, "none", all); model.CodeOf(err) != model.NotFound {
+	if _, err := plan.Explain(w.DB.Local(), installation, "none", all); model.CodeOf(err) != model.NotFound {
 		t.Errorf("an unknown key: %v", err)
 	}
 }

@@ -175,7 +175,7 @@ func HasSecrets(r state.Reader, host *model.HostRow) bool {
 	}
 
 	owners := []model.Owner{lookup.OwnerOf(host)}
-	for _, installed := range state.List[model.ContextRow](r, model.ContextsOf(host.ID)) {
+	for _, installed := range state.List[model.InstallationRow](r, model.InstallationsOf(host.ID)) {
 		owners = append(owners, lookup.OwnerOf(installed))
 		if app, ok := state.Get[model.ApplicationRow](r, installed.AppID); ok &&
 			slices.ContainsFunc(app.Document.Entries, HasSecretAttribute) {
@@ -223,12 +223,12 @@ func machineSecrets(r state.Reader, h *model.HostRow) []model.Owner {
 // SecretTexts returns the strings of all secret settings that apply to anything on a host.
 func SecretTexts(r state.Reader, h *model.HostRow) []string {
 	owners := MachineOwners(r, h)
-	contexts := state.List[model.ContextRow](r, model.ContextsOf(h.ID))
-	for _, ctx := range contexts {
-		owners = append(owners, lookup.OwnerOf(ctx))
+	installations := state.List[model.InstallationRow](r, model.InstallationsOf(h.ID))
+	for _, installation := range installations {
+		owners = append(owners, lookup.OwnerOf(installation))
 	}
 
-	if len(contexts) == 0 { // otherwise they inherit its settings
+	if len(installations) == 0 { // otherwise they inherit its settings
 		owners = append(owners, lookup.OwnerOf(h))
 	}
 

@@ -91,8 +91,8 @@ func (b *deltaBuilder) addRow(old, current state.Row) {
 	case *model.HostgroupRow:
 		b.addHostgroup(versions[model.HostgroupRow](old, current))
 		b.addPaths(old, current)
-	case *model.ContextRow:
-		b.addContext(versions[model.ContextRow](old, current))
+	case *model.InstallationRow:
+		b.addInstallation(versions[model.InstallationRow](old, current))
 	case *model.HostRow:
 		b.addHost(versions[model.HostRow](old, current))
 		b.addPaths(old, current)
@@ -212,7 +212,7 @@ func (b *deltaBuilder) addHostgroup(old, current, row *model.HostgroupRow) {
 	}
 }
 
-func (b *deltaBuilder) addContext(old, current, row *model.ContextRow) {
+func (b *deltaBuilder) addInstallation(old, current, row *model.InstallationRow) {
 	b.delta.HostIDs = append(b.delta.HostIDs, row.HostID)
 	if old.ID != current.ID || old.Dormant != current.Dormant {
 		b.addPathBelow(row.HostID, "/applications")

@@ -195,7 +195,7 @@ func (d Diff) Describe(r state.Reader, name state.RowName) string {
 	switch row := d.row(r, name).(type) {
 	case *model.SettingRow:
 		return "setting " + row.Name + describeOwner(after, row.Owner)
-	case *model.ContextRow:
+	case *model.InstallationRow:
 		host := model.Owner{Level: model.LevelHost, OrgID: row.OrgID, ID: row.HostID}
 		return "application " + lookup.ApplicationName(after, row.AppID) + describeOwner(after, host)
 	case *model.HostRow:

@@ -99,7 +99,7 @@ func (f footprint) addReferences(orgID string, row state.Row) {
 		for _, name := range row.After {
 			refer(tableRole, model.ObjectNamed(orgID, name))
 		}
-	case *model.ContextRow:
+	case *model.InstallationRow:
 		refer(tableApplication, row.AppID)
 	case *model.SettingRow:
 		refer(row.Parent())

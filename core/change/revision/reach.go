@@ -220,7 +220,7 @@ func (b *reachBuilder) roleSettings(host model.Owner) model.OwnerKeys {
 
 func (b *reachBuilder) addApplication(id string) {
 	for _, r := range b.states {
-		for _, installed := range state.List[model.ContextRow](r, model.ContextsOfApplication(id)) {
+		for _, installed := range state.List[model.InstallationRow](r, model.InstallationsOfApplication(id)) {
 			b.Hosts[installed.HostID] = true
 		}
 

@@ -89,7 +89,7 @@ func putNextVersion(tx *state.Tx, old, current state.Row) error {
 		host := *old
 		host.Version++
 		return state.Put(tx, &host)
-	case *model.ContextRow:
+	case *model.InstallationRow:
 		installed := *old
 		installed.Version = nextVersion(old, current)
 		return state.Put(tx, &installed)
@@ -136,7 +136,7 @@ func UnmarkedRestoredSecrets(tx *state.Tx) (unmarked []*model.SettingRow) {
 func nextVersion(rows ...state.Row) (version int) {
 	for _, row := range rows {
 		switch row := row.(type) {
-		case *model.ContextRow:
+		case *model.InstallationRow:
 			version = max(version, row.Version)
 		case *model.SettingRow:
 			version = max(version, row.Version)
@@ -233,7 +233,7 @@ func integrityProblem(before, r state.Reader, diff Diff, name state.RowName) str
 	switch row := row.(type) {
 	case *model.RoleRow:
 		appIDs = row.AppIDs
-	case *model.ContextRow:
+	case *model.InstallationRow:
 		if !row.ByRole {
 			appIDs = []string{row.AppID}
 		}
@@ -261,8 +261,8 @@ func deletionProblem(before, r state.Reader, diff Diff, name state.RowName) stri
 	isAssigned := slices.ContainsFunc(lookup.AssignedRoles(r, diff.OrgID), func(role *model.RoleRow) bool {
 		return slices.Contains(role.AppIDs, name.Key)
 	})
-	isInstalled := slices.ContainsFunc(state.List[model.ContextRow](r, model.ContextsOfApplication(name.Key)),
-		func(installed *model.ContextRow) bool { return !installed.ByRole })
+	isInstalled := slices.ContainsFunc(state.List[model.InstallationRow](r, model.InstallationsOfApplication(name.Key)),
+		func(installed *model.InstallationRow) bool { return !installed.ByRole })
 	if isAssigned || isInstalled {
 		return "it is in use"
 	}

@@ -157,7 +157,7 @@ func linkFromOtherTrack(r state.Reader, u *model.UnreleasedRow) (Place, bool) {
 func (rs Restorer) Rewind(tx *state.Tx, track model.TrackID, diff Diff, isDirect func(state.RowName) bool) error {
 	held := withoutRedundant(tx, tx, diff.OrgID, track, heldRows(tx, track))
 	direct := diff.Only(tx, func(name state.RowName) bool {
-		installed, isInstallation := diff.Before.Row(tx, name).(*model.ContextRow)
+		installed, isInstallation := diff.Before.Row(tx, name).(*model.InstallationRow)
 		hasApplication := !isInstallation || exists(tx, tableApplication, installed.AppID)
 		return isDirect(name) && hasApplication && !held.Has(name) && diff.isCurrent(tx, name)
 	})

@@ -105,7 +105,7 @@ func (d Diff) HostOf(r state.Reader, name state.RowName) string {
 	switch row := d.row(r, name).(type) {
 	case *model.HostRow:
 		return row.ID
-	case *model.ContextRow:
+	case *model.InstallationRow:
 		return row.HostID
 	case *model.SettingRow:
 		before, after := d.States(r)
@@ -122,7 +122,7 @@ func hostOfOwner(owner model.Owner, states ...state.Reader) string {
 	}
 
 	for _, r := range states {
-		if installed, ok := state.Get[model.ContextRow](r, owner.ID); ok {
+		if installed, ok := state.Get[model.InstallationRow](r, owner.ID); ok {
 			return installed.HostID
 		}
 	}
@@ -187,7 +187,7 @@ func isVersioned(before, r state.Reader, old, current state.Row) bool {
 		return true
 	case *model.HostRow:
 		return old != nil && current != nil // whether a host exists is live
-	case *model.ContextRow:
+	case *model.InstallationRow:
 		return exists(r, tableHost, row.HostID)
 	case *model.SettingRow:
 		isGenerated := old == nil && row.Generated
@@ -268,7 +268,7 @@ func versionedPart(r state.Reader, row state.Row) any {
 		return []any{row.Name, row.Description, existingHosts(r, row.Hosts)}
 	case *model.HostRow:
 		return maps.Collect(maps.All(row.Labels))
-	case *model.ContextRow:
+	case *model.InstallationRow:
 		if row.ByRole && len(row.Enabled)+len(row.Services) == 0 {
 			return nil // roles decide whether it exists
 		}
@@ -293,7 +293,7 @@ func existingHosts(r state.Reader, ids []string) []string {
 // the members of host lists, and the installations that roles assign.
 func withLiveParts(latest state.Reader, name state.RowName, old state.Row) state.Row {
 	if name.Table == tableContext {
-		installed, _ := old.(*model.ContextRow)
+		installed, _ := old.(*model.InstallationRow)
 		return installationInView(latest, name.Key, installed)
 	}
 
@@ -325,7 +325,7 @@ func withLiveParts(latest state.Reader, name state.RowName, old state.Row) state
 
 // installationInView returns the installation with an ID as a view shows it. old is its versioned state, or nil. An
 // installation that was not made by hand exists if the host's roles assign it, and memberships always follow the view.
-func installationInView(latest state.Reader, id string, old *model.ContextRow) state.Row {
+func installationInView(latest state.Reader, id string, old *model.InstallationRow) state.Row {
 	if old != nil && !old.ByRole {
 		if !exists(latest, tableHost, old.HostID) {
 			return nil
@@ -334,8 +334,8 @@ func installationInView(latest state.Reader, id string, old *model.ContextRow) s
 		return old
 	}
 
-	var installed model.ContextRow
-	switch current, ok := state.Get[model.ContextRow](latest, id); {
+	var installed model.InstallationRow
+	switch current, ok := state.Get[model.InstallationRow](latest, id); {
 	case ok:
 		installed = *current
 	case old != nil && exists(latest, tableHost, old.HostID):

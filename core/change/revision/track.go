@@ -332,7 +332,7 @@ func put(tx *state.Tx, row state.Row) error {
 		return state.Put(tx, row)
 	case *model.HostRow:
 		return state.Put(tx, row)
-	case *model.ContextRow:
+	case *model.InstallationRow:
 		return state.Put(tx, row)
 	case *model.SettingRow:
 		return state.Put(tx, row)

@@ -258,7 +258,7 @@ func (t *target) stillHas(action *model.HostAction) bool {
 // owner returns the owner of the action's setting.
 func (t *target) owner() model.Owner {
 	if t.Application != "" {
-		return lookup.OwnerOf(t.context())
+		return lookup.OwnerOf(t.installation())
 	}
 
 	return lookup.OwnerOf(t.host)
@@ -268,14 +268,14 @@ func (t *target) owner() model.Owner {
 func (a Action) needsAgent() bool { return a.machine && !a.driver }
 
 func (t *target) hasApplication(application string) bool {
-	_, _, err := lookup.ContextByName(t.tx, t.host.OrgID, t.host.ID, application)
+	_, _, err := lookup.InstallationByName(t.tx, t.host.OrgID, t.host.ID, application)
 	return err == nil
 }
 
-// context returns the action's application on the host, which runAction has checked.
-func (t *target) context() *model.ContextRow {
-	ctx, _, _ := lookup.ContextByName(t.tx, t.host.OrgID, t.host.ID, t.Application)
-	return ctx
+// installation returns the action's application on the host, which runAction has checked.
+func (t *target) installation() *model.InstallationRow {
+	installation, _, _ := lookup.InstallationByName(t.tx, t.host.OrgID, t.host.ID, t.Application)
+	return installation
 }
 
 func (t *target) install() error {
@@ -290,12 +290,12 @@ func (t *target) install() error {
 }
 
 func (t *target) remove() error {
-	ctx := t.context()
+	installation := t.installation()
 	t.undo = &model.HostAction{
 		Action:      "install",
 		Application: t.Application,
-		Services:    ctx.Services,
-		Settings:    lookup.OwnSettings(t.tx, lookup.OwnerOf(ctx)),
+		Services:    installation.Services,
+		Settings:    lookup.OwnSettings(t.tx, lookup.OwnerOf(installation)),
 	}
 
 	return orchestrate.UninstallApplication(t.tx, t.host.OrgID, t.host.ID, t.Application,

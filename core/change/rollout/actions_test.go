@@ -20,7 +20,7 @@ func describeHost(s *coretest.Site, name string) []any {
 	id := s.IDs[name]
 	changes := agents.ByNumber(state.List[model.Change](view, model.ChangesOf(id)))
 	docs := []any{s.HostDoc(id), changes[len(changes)-1].Description}
-	for _, c := range lookup.Contexts(view, s.Org, id) {
+	for _, c := range lookup.Installations(view, s.Org, id) {
 		docs = append(docs, document.ApplicationContext(view, c, lookup.Show{}))
 	}
 

@@ -268,8 +268,8 @@ func inheritsFrom(r state.Reader, o model.Owner) func(*model.HostRow) bool {
 		case model.LevelOrganization, model.LevelEnvironment, model.LevelHost:
 			return o.ID == h.OrgID || o.ID == h.EnvID() || o.ID == h.ID
 		case model.LevelContext:
-			ctx, ok := state.Get[model.ContextRow](r, o.ID)
-			return ok && ctx.HostID == h.ID
+			installation, ok := state.Get[model.InstallationRow](r, o.ID)
+			return ok && installation.HostID == h.ID
 		case model.LevelHostgroup:
 			return slices.ContainsFunc(lookup.HostgroupsOf(r, h.ID), func(g *model.HostgroupRow) bool { return g.ID == o.ID })
 		case model.LevelRole:

@@ -20,7 +20,7 @@ func Assigned(r state.Reader, hostID string, owns func(id string) bool) (appIDs 
 		}
 	}
 
-	for _, installed := range state.List[model.ContextRow](r, model.ContextsOf(hostID)) {
+	for _, installed := range state.List[model.InstallationRow](r, model.InstallationsOf(hostID)) {
 		if owns(installed.ID) || slices.Contains(ofRoles, installed.AppID) || (installed.ByRole && owns(installed.AppID)) {
 			appIDs = append(appIDs, installed.AppID)
 		}

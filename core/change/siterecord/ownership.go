@@ -82,7 +82,7 @@ func EditWarnings(tx *state.Tx, orgID string, isTarget func(model.Owner) bool) (
 	}
 
 	for _, row := range slices.Concat(edited[model.OrganizationRow](tx), edited[model.HostRow](tx),
-		edited[model.ContextRow](tx), edited[model.HostgroupRow](tx), edited[model.PlatformRow](tx),
+		edited[model.InstallationRow](tx), edited[model.HostgroupRow](tx), edited[model.PlatformRow](tx),
 		edited[model.DistributionRow](tx), edited[model.WebhookRow](tx),
 		edited[model.NotificationRow](tx)) {
 		warn(row.Key(), row, "changes to what the site declares")

@@ -66,7 +66,7 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 		// Each change appends catalogs. Once there are more than two for each application on the host, plus some spare ones,
 		// keep only the last task of each resource.
 		if n := len(applied.Catalogs) - spareCatalogs; n > 0 &&
-			n > 2*len(state.Keys[model.ContextRow](tx.Untracked(), model.ContextsOf(c.HostID))) {
+			n > 2*len(state.Keys[model.InstallationRow](tx.Untracked(), model.InstallationsOf(c.HostID))) {
 			var err error
 			if applied.Catalogs, err = putCatalogs(tx, applied.OrgID, plan.AppliedTasks(tx, applied)); err != nil {
 				return err
@@ -299,7 +299,7 @@ func RecordExhaustion(tx *state.Tx, hostID string, task *model.Task) error {
 	return editApplied(tx, hostID, func(a *model.AppliedRow) error {
 		all := map[string]model.Exhaustion{}
 		for appID, old := range a.Exhausted {
-			if state.Any[model.ContextRow](tx, model.ContextOf(hostID, appID)) {
+			if state.Any[model.InstallationRow](tx, model.InstallationOf(hostID, appID)) {
 				all[appID] = old
 			}
 		}

@@ -24,13 +24,13 @@ import (
 func driftRow(latest state.Reader, h *model.HostRow, o model.Origin) *model.DriftRow {
 	r := revision.ViewOf(latest, h.ID)
 	row := &model.DriftRow{OrgID: h.OrgID, HostID: h.ID, Application: o.Application, Type: o.Type, Name: o.Name}
-	if ctx, _, err := lookup.ContextByName(r, h.OrgID, h.ID, o.Application); err == nil {
-		row.AppID = ctx.AppID
+	if installation, _, err := lookup.InstallationByName(r, h.OrgID, h.ID, o.Application); err == nil {
+		row.AppID = installation.AppID
 		return row
 	}
 
-	for _, ctx := range plan.ContextsByPosition(r, h.ID) {
-		a, ok := plan.ApplicationOn(r, ctx)
+	for _, installation := range plan.InstallationsByPosition(r, h.ID) {
+		a, ok := plan.ApplicationOn(r, installation)
 		if !ok {
 			continue
 		}
@@ -158,12 +158,12 @@ func isSameReport(a, b *model.DriftRow) bool {
 // declaredKey returns the path or name on the machine of the resource of a drift record.
 func declaredKey(latest state.Reader, c *model.DriftRow) string {
 	r := revision.ViewOf(latest, c.HostID)
-	ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(c.HostID, c.AppID))
+	installation, ok := state.Find[model.InstallationRow](r, model.InstallationOf(c.HostID, c.AppID))
 	if !ok {
 		return c.Name
 	}
 
-	if a, ok := plan.ApplicationOn(r, ctx); ok {
+	if a, ok := plan.ApplicationOn(r, installation); ok {
 		if res := a.Document.Resource(c.Type, c.Name); res != nil {
 			return res.Ref().Key
 		}

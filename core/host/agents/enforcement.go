@@ -41,8 +41,8 @@ func ResourceDrift(host model.EffectiveDrift, a *model.Application, res model.Re
 // Applications returns the applications of a host, expanded for that host, in order of installation.
 func Applications(latest state.Reader, hostID string) (out []*model.ApplicationRow) {
 	r := revision.ViewOf(latest, hostID)
-	for _, ctx := range plan.ContextsByPosition(r, hostID) {
-		if a, ok := plan.ApplicationOn(r, ctx); ok {
+	for _, installation := range plan.InstallationsByPosition(r, hostID) {
+		if a, ok := plan.ApplicationOn(r, installation); ok {
 			out = append(out, a)
 		}
 	}

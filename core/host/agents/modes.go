@@ -91,7 +91,7 @@ func recordSwitch(tx *state.Tx, c *model.Change) error {
 
 // installedApplications returns the IDs of the applications that a host has finished installing.
 func installedApplications(view revision.View) (ids []string) {
-	for _, installed := range plan.ContextsByPosition(view, view.HostID()) {
+	for _, installed := range plan.InstallationsByPosition(view, view.HostID()) {
 		if plan.HasInstalled(view, []string{installed.AppID}) {
 			ids = append(ids, installed.AppID)
 		}

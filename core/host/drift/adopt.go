@@ -41,10 +41,10 @@ type Proposal struct {
 	model.Adoption
 	AdoptRequest
 
-	tx       *state.Tx
-	ctx      *model.ContextRow
-	app      *model.ApplicationRow // a copy, with the edits
-	observed map[string]json.RawMessage
+	tx           *state.Tx
+	installation *model.InstallationRow
+	app          *model.ApplicationRow // a copy, with the edits
+	observed     map[string]json.RawMessage
 
 	editsApp bool
 	tree     *filetree.Tree // the edited tree, if the resource is in one
@@ -75,7 +75,7 @@ func NeedsContent(c *model.DriftRow) bool {
 // It returns a Conflict error if the drift cannot be adopted, and a Forbidden error if the resource's template reads
 // settings that the caller may not see.
 func Propose(tx *state.Tx, req AdoptRequest) (*Proposal, error) {
-	appContext, app, err := lookup.ContextByName(tx, req.Host.OrgID, req.Host.ID,
+	installation, app, err := lookup.InstallationByName(tx, req.Host.OrgID, req.Host.ID,
 		lookup.ApplicationName(tx, req.Drift.AppID))
 	if err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ func Propose(tx *state.Tx, req AdoptRequest) (*Proposal, error) {
 		return nil, err
 	}
 
-	p := &Proposal{AdoptRequest: req, tx: tx, ctx: appContext, observed: observedValues(req.Drift)}
+	p := &Proposal{AdoptRequest: req, tx: tx, installation: installation, observed: observedValues(req.Drift)}
 
 	// Edit returns a copy, which p.edit modifies but does not store. The application was just found, so it exists.
 	p.app, _ = state.Edit[model.ApplicationRow](tx, app.ID)
@@ -103,12 +103,12 @@ func Propose(tx *state.Tx, req AdoptRequest) (*Proposal, error) {
 	p.Scope = "host"
 	if p.editsApp {
 		p.Scope = "application"
-		hosts = state.Keys[model.ContextRow](tx.Untracked(), model.ContextsOfApplication(app.ID))
+		hosts = state.Keys[model.InstallationRow](tx.Untracked(), model.InstallationsOfApplication(app.ID))
 	}
 
 	// The proposal's ID is a digest of everything that a reviewer relies on, so an approved ID no longer matches if any of
 	// it changes.
-	reviewed := []any{p.Adoption, p.observed, app.Version, appContext.ID, appContext.Version, hosts}
+	reviewed := []any{p.Adoption, p.observed, app.Version, installation.ID, installation.Version, hosts}
 	p.Proposal = state.Digest(model.ToJSON(reviewed))[:32]
 	return p, nil
 }
@@ -195,7 +195,7 @@ func (p *Proposal) checkPlain(res model.Resource) error {
 	}
 
 	// The expansion is the application with its templates evaluated for this host.
-	app, err := plan.Expansion(revision.ViewOf(p.tx, p.Host.ID), p.ctx)
+	app, err := plan.Expansion(revision.ViewOf(p.tx, p.Host.ID), p.installation)
 	if err != nil {
 		return errors.New("the application cannot be rendered on this host: correct that first")
 	}
@@ -327,7 +327,7 @@ func (p *Proposal) Apply() error {
 // write stores the proposal's edits through package orchestrate, like any other edit.
 func (p *Proposal) write() error {
 	if len(p.settings) > 0 {
-		if err := orchestrate.BulkSettings(p.tx, lookup.OwnerOf(p.ctx), p.settings, true,
+		if err := orchestrate.BulkSettings(p.tx, lookup.OwnerOf(p.installation), p.settings, true,
 			delivery.Trigger{Handlers: true}); err != nil {
 			return err
 		}

@@ -124,7 +124,7 @@ func (p *Proposal) adoptedContent(f *model.File, old []byte) ([]byte, error) {
 }
 
 func (p *Proposal) templateOf(text string, o freemarker.Options, see resolve.See) unrender.Template {
-	trial := plan.NewTrial(revision.ViewOf(p.tx, p.Host.ID), p.Host, p.ctx, o, see)
+	trial := plan.NewTrial(revision.ViewOf(p.tx, p.Host.ID), p.Host, p.installation, o, see)
 	return unrender.Template{Text: text, Options: o, Budget: trial.Budget, Settings: trial.Public, Render: trial.Render}
 }
 
@@ -148,7 +148,7 @@ func (p *Proposal) carry(t unrender.Template, observed string) (string, error) {
 		}
 
 		// Keep the schema of an existing override.
-		if old, ok := state.Get[model.SettingRow](p.tx, model.SettingKey(p.ctx.ID, key)); ok {
+		if old, ok := state.Get[model.SettingRow](p.tx, model.SettingKey(p.installation.ID, key)); ok {
 			setting.Schema = old.Schema
 		}
 

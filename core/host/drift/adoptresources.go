@@ -148,7 +148,7 @@ func (p *Proposal) switchService(s *model.Service) error {
 	// ServiceOn returns the service with this host's override applied. Running is set only if the application declares it
 	// separately from Enabled, and the host has no override yet. An override has one value for both, so it would erase
 	// that distinction.
-	if plan.ServiceOn(p.ctx, s).Running != nil {
+	if plan.ServiceOn(p.installation, s).Running != nil {
 		return errors.New("the service states running apart from enabled, which one host cannot override: " +
 			"edit the application, reapply or waive")
 	}
@@ -161,7 +161,7 @@ func (p *Proposal) switchService(s *model.Service) error {
 			"it: reapply or waive")
 	}
 
-	old := plan.ServiceOn(p.ctx, s).Enabled
+	old := plan.ServiceOn(p.installation, s).Enabled
 	if old != nil && *old == running {
 		return nil
 	}

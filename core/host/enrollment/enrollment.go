@@ -328,12 +328,12 @@ func privilegeReason(tx *state.Tx, token *model.EnrollToken, hostID string) stri
 		return "labels of its own"
 	}
 
-	for _, ctx := range state.List[model.ContextRow](tx, model.ContextsOf(h.ID)) {
-		if ctx.ByRole || slices.Contains(token.AppIDs, ctx.AppID) {
+	for _, installation := range state.List[model.InstallationRow](tx, model.InstallationsOf(h.ID)) {
+		if installation.ByRole || slices.Contains(token.AppIDs, installation.AppID) {
 			continue
 		}
 
-		name := lookup.ApplicationName(tx, ctx.AppID)
+		name := lookup.ApplicationName(tx, installation.AppID)
 		for _, row := range delivery.HostListSettings(tx.Untracked(), h.OrgID) {
 			if l, err := fleet.NewHostList(tx.Untracked(), h.OrgID, row.Hosts); err == nil && l.MayRead(name) {
 				return "an application by which a list of hosts selects"

@@ -113,7 +113,8 @@ func applyTokenDefaults(tx *state.Tx, t *model.EnrollToken, hostID string) error
 			return model.Errorf(model.Conflict, "an application of the enrollment token was deleted: ask for a new token")
 		}
 
-		if ctx, installed := state.Find[model.ContextRow](tx, model.ContextOf(hostID, id)); installed && !ctx.ByRole {
+		installation, installed := state.Find[model.InstallationRow](tx, model.InstallationOf(hostID, id))
+		if installed && !installation.ByRole {
 			continue
 		}
 

@@ -294,10 +294,10 @@ func (v *listsByView) entryFor(env *model.EnvironmentRow, row *model.HostRow) (m
 // its preferred IP address. It returns false if the host does not match or has no IP address. The host's facts are read
 // only after it has matched.
 func (l *HostList) entryFor(env *model.EnvironmentRow, row *model.HostRow) (model.ListedHost, bool) {
-	// Read the host's applications only if the selector uses them. A context row is one application on one host.
+	// Read the host's applications only if the selector uses them.
 	var appIDs []string
 	if l.apps {
-		for _, installed := range state.List[model.ContextRow](l.matcher.own, model.ContextsOf(row.ID)) {
+		for _, installed := range state.List[model.InstallationRow](l.matcher.own, model.InstallationsOf(row.ID)) {
 			appIDs = append(appIDs, installed.AppID)
 		}
 	}

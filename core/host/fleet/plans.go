@@ -33,7 +33,7 @@ func (d deferred) concerns(rec *record) bool {
 	// After a release, hosts with the same profile differ in whether they have had their turn.
 	isPerHost := d.plan.Released != "" || len(d.plan.Except) > 0 || d.plan.PerTrack
 	if d.owners[rec.Row.ID] || isPerHost ||
-		slices.ContainsFunc(rec.contexts, func(c *model.ContextRow) bool { return d.owners[c.ID] }) {
+		slices.ContainsFunc(rec.installations, func(c *model.InstallationRow) bool { return d.owners[c.ID] }) {
 		return document.IsUpcomingFor(d.r, d.plan, d.scope, rec.Row.ID)
 	}
 

@@ -39,20 +39,20 @@ type record struct {
 	rollout      string             // key of the rollout that the host's next change belongs to, or ""
 	halt         model.RolloutState // the rollout's halted state, or ""
 
-	machine   *model.MachineRow  // nil without a machine
-	failure   *model.HostFailure // nil unless a failed change determines the status
-	contexts  []*model.ContextRow
-	settings  []*model.SettingRow // settings of the host and its applications
-	drift     []*model.DriftRow
-	documents []*model.DocumentRow
-	facts     inventory.Facts
-	packages  *model.DocumentRow // nil until they are reported
-	reboot    string             // the value of the selector key reboot
-	osFamily  string
-	addresses []string // the main one first
-	profile   profile
-	idle      bool   // see document.SetOwnState
-	planned   uint64 // sequence number of the last deferred plan processed for the host
+	machine       *model.MachineRow  // nil without a machine
+	failure       *model.HostFailure // nil unless a failed change determines the status
+	installations []*model.InstallationRow
+	settings      []*model.SettingRow // settings of the host and its applications
+	drift         []*model.DriftRow
+	documents     []*model.DocumentRow
+	facts         inventory.Facts
+	packages      *model.DocumentRow // nil until they are reported
+	reboot        string             // the value of the selector key reboot
+	osFamily      string
+	addresses     []string // the main one first
+	profile       profile
+	idle          bool   // see document.SetOwnState
+	planned       uint64 // sequence number of the last deferred plan processed for the host
 
 	isJustAccepted bool // its agent learns that it was accepted when it next asks
 }
@@ -81,11 +81,11 @@ func readRecord(r state.Reader, id string) *record {
 			Observed:    row.Observed,
 			Agent:       agentNone,
 		},
-		contexts:  state.List[model.ContextRow](view, model.ContextsOf(id)),
-		settings:  state.List[model.SettingRow](r, model.SettingsOf(id)),
-		drift:     document.UnwaivedDrift(r, id),
-		documents: state.List[model.DocumentRow](r, model.ObjectsOf(id)),
-		facts:     inventory.FactsOf(r, id),
+		installations: state.List[model.InstallationRow](view, model.InstallationsOf(id)),
+		settings:      state.List[model.SettingRow](r, model.SettingsOf(id)),
+		drift:         document.UnwaivedDrift(r, id),
+		documents:     state.List[model.DocumentRow](r, model.ObjectsOf(id)),
+		facts:         inventory.FactsOf(r, id),
 	}
 
 	if d, ok := inventory.Get(r, id, model.DocumentPackages); ok {
@@ -93,7 +93,7 @@ func readRecord(r state.Reader, id string) *record {
 	}
 
 	var applications []string
-	for _, c := range rec.contexts {
+	for _, c := range rec.installations {
 		applications = append(applications, c.AppID)
 		rec.settings = append(rec.settings, state.List[model.SettingRow](r, model.SettingsOf(c.ID))...)
 	}

@@ -76,12 +76,12 @@ func (m *matcher) resolversFor(name string) ([]*resolver, error) {
 // appendHostValues appends the setting's values for each application on a host, or for the host itself if it has no
 // applications.
 func (r *resolver) appendHostValues(list []string, h *Host) []string {
-	if len(h.contexts) == 0 {
-		return r.appendValues(list, h, &model.ContextRow{})
+	if len(h.installations) == 0 {
+		return r.appendValues(list, h, &model.InstallationRow{})
 	}
 
-	for _, context := range h.contexts {
-		list = r.appendValues(list, h, context)
+	for _, installation := range h.installations {
+		list = r.appendValues(list, h, installation)
 	}
 
 	return list
@@ -144,18 +144,18 @@ func (m *matcher) newResolver(key, path string) *resolver {
 	return r
 }
 
-// appendValues appends the values of the setting that is in effect for one application on a host, which appContext
+// appendValues appends the values of the setting that is in effect for one application on a host, which installation
 // identifies. The most specific setting takes precedence, unless a less specific one is marked as final.
-func (r *resolver) appendValues(list []string, h *Host, appContext *model.ContextRow) []string {
+func (r *resolver) appendValues(list []string, h *Host, installation *model.InstallationRow) []string {
 	// Give up if the matcher has exceeded its work budget. The matcher reports that as an error later.
 	if !r.q.spend(len(h.settings)) {
 		return list
 	}
 
 	// Start with what the host inherits. A nil row stands for the parameter's default.
-	active := usage{r.inherited(placement{h.names, appContext.AppID}), appContext.AppID}
+	active := usage{r.inherited(placement{h.names, installation.AppID}), installation.AppID}
 	for _, row := range h.settings { // The host's settings come before its applications' settings.
-		applies := row.Name == r.key && (row.Owner.Level == model.LevelHost || row.Owner.ID == appContext.ID)
+		applies := row.Name == r.key && (row.Owner.Level == model.LevelHost || row.Owner.ID == installation.ID)
 		if applies && (active.row == nil || !r.final(active)) {
 			active.row = row
 		}

@@ -43,19 +43,19 @@ func ErrAgentless(h *model.HostRow) error {
 
 // CheckNoApplications returns Conflict if an agentless host has an application.
 func CheckNoApplications(r state.Reader, h *model.HostRow) error {
-	contexts := state.List[model.ContextRow](r, model.ContextsOf(h.ID))
-	if len(contexts) == 0 || !IsAgentless(r, h) {
+	installations := state.List[model.InstallationRow](r, model.InstallationsOf(h.ID))
+	if len(installations) == 0 || !IsAgentless(r, h) {
 		return nil
 	}
 
 	remedy := "uninstall it"
-	if contexts[0].ByRole {
+	if installations[0].ByRole {
 		remedy = "exclude the host from the selector of the role that assigns it"
 	}
 
 	return model.Errorf(model.Conflict,
 		"host %q cannot have the application %q, because %s: %s, or choose another distribution",
-		h.Name, lookup.ApplicationName(r, contexts[0].AppID), model.NoAgent, remedy)
+		h.Name, lookup.ApplicationName(r, installations[0].AppID), model.NoAgent, remedy)
 }
 
 // RoleConflictReason explains why a host cannot have all of the given roles: it is agentless, and one of them assigns

@@ -183,13 +183,13 @@ func markFactsPending(tx *state.Tx, d *model.DocumentRow, previous string) error
 	if !ok {
 		row = &model.FactsRow{OrgID: d.OrgID, HostID: d.HostID, Digest: previous}
 		view := revision.ViewOf(tx, d.HostID)
-		isTemplate := func(ctx *model.ContextRow) bool {
-			app, ok := state.Get[model.ApplicationRow](view, ctx.AppID)
+		isTemplate := func(installation *model.InstallationRow) bool {
+			app, ok := state.Get[model.ApplicationRow](view, installation.AppID)
 			return ok && app.Document.IsTemplate()
 		}
 
 		ok = state.Any[model.RoleRow](view, model.AssignedRolesOf(d.OrgID)) ||
-			slices.ContainsFunc(state.List[model.ContextRow](view, model.ContextsOf(d.HostID)), isTemplate)
+			slices.ContainsFunc(state.List[model.InstallationRow](view, model.InstallationsOf(d.HostID)), isTemplate)
 	}
 
 	if !ok || row.Pending {

@@ -40,7 +40,7 @@ func (in *installation) resolve() {
 	}
 
 	// The parameters come first and in order, because a default may read the earlier ones.
-	chain := resolve.ChainOf(in.rows, lookup.OwnerOf(in.context))
+	chain := resolve.ChainOf(in.rows, lookup.OwnerOf(in.row))
 	for _, key := range keys {
 		if _, done := in.doubts[key]; done || isBuiltIn(key) || key == itemVariable {
 			continue

@@ -53,7 +53,7 @@ func (r Report) Preview(target Target) (Preview, error) {
 // addFiles renders the files of an installation, including the files of its trees.
 func (p *Preview) addFiles(in *installation) {
 	// in.expanded would silently lack the resources whose conditions or loops have failed because of a stand-in.
-	app, err := plan.Expansion(in.view(), in.context)
+	app, err := plan.Expansion(in.view(), in.row)
 	if err != nil {
 		p.Failures = append(p.Failures, err)
 		return
@@ -66,7 +66,7 @@ func (p *Preview) addFiles(in *installation) {
 			continue
 		}
 
-		content, err := plan.RenderHostFile(in.rows, in.org.ID, in.context.HostID, app.Name, file.Name, withoutSecrets)
+		content, err := plan.RenderHostFile(in.rows, in.org.ID, in.row.HostID, app.Name, file.Name, withoutSecrets)
 		if err != nil {
 			p.Failures = append(p.Failures, fmt.Errorf("%s: %w", in.app.Title(), err))
 		} else {

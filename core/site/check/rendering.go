@@ -23,10 +23,10 @@ import (
 // installation is an application on a sample host with one operating system.
 type installation struct {
 	*checker
-	sample  *sample
-	app     *application
-	system  systems.System
-	context *model.ContextRow
+	sample *sample
+	app    *application
+	system systems.System
+	row    *model.InstallationRow
 	// isRealSystem is false if the application or its role is for none of the supported systems, so that the facts about
 	// the system are only stand-ins.
 	isRealSystem bool
@@ -125,10 +125,10 @@ func (c *checker) render(s *sample, system systems.System, factsDigest string) [
 
 // install adds the application to a host.
 func (in *installation) install(to *model.HostRow) {
-	in.context = &model.ContextRow{ID: model.NewID(), OrgID: to.OrgID, HostID: to.ID, AppID: in.app.row.ID}
-	in.rows.Add(in.context)
+	in.row = &model.InstallationRow{ID: model.NewID(), OrgID: to.OrgID, HostID: to.ID, AppID: in.app.row.ID}
+	in.rows.Add(in.row)
 	if in.sample.host != nil {
-		in.copySettings(in.sample.host.byApplication[in.app.Name], lookup.OwnerOf(in.context))
+		in.copySettings(in.sample.host.byApplication[in.app.Name], lookup.OwnerOf(in.row))
 	}
 
 	in.doubts = map[string]doubt{}
@@ -140,7 +140,7 @@ func (in *installation) install(to *model.HostRow) {
 
 // set adds a made-up setting for this installation alone.
 func (in *installation) set(key string, value json.RawMessage, level doubt) {
-	row := &model.SettingRow{Owner: lookup.OwnerOf(in.context), Name: key, Value: value}
+	row := &model.SettingRow{Owner: lookup.OwnerOf(in.row), Name: key, Value: value}
 	if param := in.app.row.Document.Parameter(key); param != nil && param.Generate > 0 {
 		row.Schema = model.SecretSchema(nil)
 	}
@@ -149,13 +149,13 @@ func (in *installation) set(key string, value json.RawMessage, level doubt) {
 	in.doubts[key] = level
 }
 
-func (in *installation) view() revision.View { return revision.ViewOf(in.rows, in.context.HostID) }
+func (in *installation) view() revision.View { return revision.ViewOf(in.rows, in.row.HostID) }
 
 // check renders the application, and records its problems. A template stops at a key without a value, so check makes up
 // that value and tries again, in order to reach the rest.
 func (in *installation) check() {
 	for {
-		result := plan.Inspect(in.view(), in.context)
+		result := plan.Inspect(in.view(), in.row)
 		failures := in.failuresOf(result)
 		if slices.ContainsFunc(failures, in.fillLacking) {
 			continue
@@ -411,7 +411,7 @@ func (in *installation) checkConflicts(all []*installation) {
 		return
 	}
 
-	for _, warning := range plan.Install(in.view(), in.context).Warnings {
+	for _, warning := range plan.Install(in.view(), in.row).Warnings {
 		// Both applications get the same warning. Report it once, and if possible in the user's own YAML.
 		words := strings.Fields(strings.NewReplacer(",", "", ":", "").Replace(warning))
 		isForOther := func(other *installation) bool {

@@ -145,7 +145,7 @@ func reconfiguredHosts(tx *state.Tx) (ids []string) {
 		}
 	}
 
-	for _, c := range state.Changed[model.ContextRow](tx) {
+	for _, c := range state.Changed[model.InstallationRow](tx) {
 		if c.New != nil && !c.New.ByRole && (c.Old == nil || c.Old.ByRole) {
 			ids = append(ids, c.New.HostID)
 		}

@@ -241,7 +241,7 @@ func TestChangesThatNeedADecisionBlockASite(t *testing.T) {
 
 	site.Do(func(tx *state.Tx) error {
 		id := site.IDs["h00"]
-		held := map[string]model.HeldFacts{model.ContextID(id, site.AppID): {Why: "it keeps the earlier facts"}}
+		held := map[string]model.HeldFacts{model.InstallationID(id, site.AppID): {Why: "it keeps the earlier facts"}}
 		return state.Put(tx, &model.FactsRow{OrgID: site.Org, HostID: id, Held: held})
 	})
 	e.expectOutcome("site=shop", model.OutcomeBlocked, "application web: it keeps the earlier facts")

@@ -14,7 +14,9 @@ import (
 // InstallApplication adds an application to a host, with its settings (contract section 4.2). If a role assigns the
 // application, or has done so before, the existing installation is updated instead. It can fail with an Invalid error,
 // a NotFound error if the host does not exist, or a Conflict error if it is installed already or the host is agentless.
-func InstallApplication(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (*model.ContextRow, error) {
+func InstallApplication(
+	tx *state.Tx, orgID, hostID string, doc model.ApplicationContext,
+) (*model.InstallationRow, error) {
 	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return nil, err
@@ -38,10 +40,10 @@ func InstallApplication(tx *state.Tx, orgID, hostID string, doc model.Applicatio
 		return nil, err
 	}
 
-	installed, exists := state.Edit[model.ContextRow](tx, model.ContextID(hostID, app.ID))
+	installed, exists := state.Edit[model.InstallationRow](tx, model.InstallationID(hostID, app.ID))
 	switch {
 	case !exists:
-		installed = delivery.NewContext(tx, orgID, hostID, app.ID)
+		installed = delivery.NewInstallation(tx, orgID, hostID, app.ID)
 	case !installed.ByRole:
 		return nil, model.Errorf(model.Conflict, "application %q is installed on host %q already", app.Name, host.Name)
 	default:
@@ -105,12 +107,12 @@ func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error
 }
 
 // UpdateContext applies a JSON patch to the overrides of an application on a host, which enable or disable its
-// services. A context is the row that holds those overrides. If trigger.Force is set, the host also receives the whole
+// services. The installation's row holds those overrides. If trigger.Force is set, the host also receives the whole
 // application again, with its current facts. It can fail with a NotFound or Invalid error.
 func UpdateContext(
 	tx *state.Tx, orgID, hostID, appName string, patch []byte, trigger delivery.Trigger,
-) (*model.ContextRow, error) {
-	old, app, err := lookup.ContextByName(tx, orgID, hostID, appName)
+) (*model.InstallationRow, error) {
+	old, app, err := lookup.InstallationByName(tx, orgID, hostID, appName)
 	if err != nil {
 		return nil, err
 	}
@@ -143,8 +145,8 @@ func UpdateContext(
 		}
 	}
 
-	// ContextByName has found the row.
-	updated, _ := state.Edit[model.ContextRow](tx, old.ID)
+	// InstallationByName has found the row.
+	updated, _ := state.Edit[model.InstallationRow](tx, old.ID)
 	updated.Enabled = doc.Enabled
 	updated.Services = doc.Services
 	updated.Version++
@@ -155,7 +157,7 @@ func UpdateContext(
 // the _uninstall handlers. It can fail with a NotFound error, or a Conflict error if a role assigns the application to
 // the host.
 func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t delivery.Trigger) error {
-	installed, _, err := lookup.ContextByName(tx, orgID, hostID, appName)
+	installed, _, err := lookup.InstallationByName(tx, orgID, hostID, appName)
 	if err != nil {
 		return err
 	}
@@ -189,7 +191,7 @@ func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t deliver
 	}
 
 	// The host has yet to receive the revision that takes it out of a role, and has the application until then.
-	assigned := delivery.NewContext(tx, orgID, hostID, installed.AppID)
+	assigned := delivery.NewInstallation(tx, orgID, hostID, installed.AppID)
 	assigned.ByRole = true
 	assigned.Position = installed.Position
 	assigned.Version = installed.Version + 1
@@ -198,7 +200,7 @@ func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t deliver
 
 // isStillAssigned reports whether a role that a host matches in its own view assigns an installation's application. A
 // role that the host only keeps after a change of its facts does not count, because uninstalling is how to leave it.
-func isStillAssigned(r state.Reader, installed *model.ContextRow) bool {
+func isStillAssigned(r state.Reader, installed *model.InstallationRow) bool {
 	membership := lookup.Membership(r, installed.HostID)
 	if !slices.Contains(membership.AppIDs, installed.AppID) {
 		return false
