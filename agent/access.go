@@ -66,7 +66,7 @@ func (c Access) checkStep(s wire.Step) error {
 
 	// These fields have effects of their own, whatever the verb is.
 	triggersActions := s.Risky != nil || s.Notifies != nil || s.Restart != nil
-	managesResource := s.Monitor != nil || s.Content != ""
+	managesResource := s.ManagesResource() || s.Content != ""
 	if triggersActions || managesResource {
 		permission = allow.Changes
 	}

@@ -261,6 +261,7 @@ func (r *editRig) work() {
 				Skipped: s.Status == wire.StatusSkipped,
 				Error:   s.Error,
 				Changed: s.Changed,
+				Remarks: model.Remarks(s.Remarks),
 			})
 
 			fmt.Fprintf(&r.log, "  %s %s %s: %s %.300q\n",

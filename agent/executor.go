@@ -439,7 +439,8 @@ func (ex *execution) result() wire.Result {
 	size := 0
 	for i, s := range ex.results {
 		outcomes[i] = byte(wire.OutcomeOf(s))
-		if (s.Error == "" && len(s.Output) == 0 && !s.DownloadFailed) || s.Status == wire.StatusSkipped {
+		hasDetails := s.Error != "" || len(s.Output) > 0 || s.DownloadFailed || s.Remarks != (wire.Remarks{})
+		if !hasDetails || s.Status == wire.StatusSkipped {
 			continue
 		}
 
@@ -752,19 +753,18 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 	}
 
 	// After a successful step, automatic correction gets all its attempts again.
-	if status == wire.StatusOK && s.Monitor != nil {
+	if status == wire.StatusOK && s.ManagesResource() {
 		a.enforcer.resetAttempts(journal.Key(s.Type, s.Resource))
 	}
 
-	// s.Monitor says whether to watch the resource from now on. Nil leaves that as it is.
 	switch forget := s.Verb == wire.VerbForget && status == wire.StatusOK; {
-	case forget || (s.Monitor != nil && !*s.Monitor):
+	case forget || s.ReleasesResource():
 		if a.store.remove(s.Type, s.Resource) {
 			w.idsChanged()
 		}
 
 		return a.retryWrite(ctx, func() error { return a.journal.Forget(s.Type, s.Resource) })
-	case status == wire.StatusOK && s.Monitor != nil && s.Verb == wire.VerbApply && len(s.Want) > 0:
+	case status == wire.StatusOK && s.KeepsResource() && s.Verb == wire.VerbApply && len(s.Want) > 0:
 		// A step may watch for less than it applies: a package is updated once, but afterward only has to be installed.
 		want := s.Want
 		if len(s.Watch) > 0 {

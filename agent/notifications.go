@@ -30,7 +30,7 @@ func notifiedBy(s step, r wire.StepResult) []string {
 // or its application was replaced. The step then counts as a change, so that the new handlers run instead.
 func (a *Agent) hasLostHandler(s step) bool {
 	last, _ := a.store.get(s.Type, s.Resource)
-	return s.Verb == wire.VerbApply && s.Monitor != nil && slices.ContainsFunc(last.Notifies, func(key string) bool {
+	return s.Verb == wire.VerbApply && s.ManagesResource() && slices.ContainsFunc(last.Notifies, func(key string) bool {
 		return !slices.Contains(s.Notifies, key) && a.isNotified(key)
 	})
 }

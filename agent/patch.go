@@ -39,7 +39,7 @@ type Patcher interface {
 	// WaitForBoot returns when the machine has started its services.
 	WaitForBoot(ctx context.Context)
 	// Verify returns an error if a package is unfinished, and otherwise a summary.
-	Verify(ctx context.Context) (string, error)
+	Verify(ctx context.Context) (checksServices bool, err error)
 }
 
 // shutdownGrace is how long the agent waits to be stopped after the reboot command has failed. The shutdown itself may
@@ -131,13 +131,20 @@ func (ex *execution) verify(ctx context.Context, s step, r *wire.StepResult) err
 		return nil
 	}
 
-	summary, err := ex.a.patcher.Verify(ctx)
+	checksServices, err := ex.a.patcher.Verify(ctx)
 	if err != nil {
 		return failUnlessStopping(ctx, r, err)
 	}
 
+	summary := "no service has failed"
+	if !checksServices {
+		summary = patch.ServicesUnchecked
+		r.Remarks.ServicesUnchecked = true
+	}
+
 	if reason := ex.a.unfixedReason(ctx, args.Fix); reason != "" {
 		summary += "\n" + patch.NotFixed + reason
+		r.Remarks.Unfixed = true
 	}
 
 	r.Output = asJSON(resource.Output{Stdout: summary}, r)
@@ -263,6 +270,7 @@ func (ex *execution) installUpdates(ctx context.Context, s step, begun *journal.
 	if reasons := ex.a.patcher.RebootReasons(); len(reasons) > 0 {
 		pending := patch.RebootPending + strings.Join(reasons, "; ")
 		text += pending + "\n"
+		r.Remarks.RebootPending = true
 		if err != nil {
 			err = fmt.Errorf("%w; the machine was not rebooted, and %s", err, pending)
 		}
@@ -348,6 +356,7 @@ func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r
 		text := strings.TrimSuffix("rebooted: "+note.Why, ": ")
 		if reasons := a.patcher.RebootReasons(); len(reasons) > 0 {
 			text += "\n" + patch.RebootPending + strings.Join(reasons, "; ")
+			r.Remarks.RebootPending = true
 		}
 
 		r.Output = asJSON(resource.Output{Stdout: text}, r)

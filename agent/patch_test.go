@@ -22,7 +22,7 @@ type FakePatcher struct {
 
 func (*FakePatcher) SetDeclared(func() map[string]json.RawMessage) {}
 func (*FakePatcher) Read(context.Context, bool) patch.Updates      { return patch.Updates{} }
-func (*FakePatcher) Verify(context.Context) (string, error)        { return "", nil }
+func (*FakePatcher) Verify(context.Context) (bool, error)          { return true, nil }
 func (p *FakePatcher) RebootReasons() []string                     { return p.reasons }
 func (*FakePatcher) WaitForBoot(context.Context)                   {}
 
@@ -103,7 +103,8 @@ func TestFakeRebootSaysThatTheOldKernelStillRuns(t *testing.T) {
 		s.stop()
 		p.boots.Add(1)
 		s.start()
-		if r := s.outcome(o.ID)[0]; !strings.Contains(string(r.Output), patch.RebootPending+p.reasons[0]) {
+		if r := s.outcome(o.ID)[0]; !r.Remarks.RebootPending ||
+			!strings.Contains(string(r.Output), patch.RebootPending+p.reasons[0]) {
 			s.t.Errorf("the output is %s", r.Output)
 		}
 	})
@@ -128,7 +129,8 @@ func TestFakePatchNamesTheServicesThatStillRunVulnerableCode(t *testing.T) {
 	withFakePatcher(t, func(s *testAgent, _ *FakePatcher) {
 		o := s.order(1, patchStep(patch.VerbVerify, `{"fix":{"packages":["web"]}}`))
 		s.send(o)
-		if r := s.outcome(o.ID)[0]; r.Status != wire.StatusOK || !strings.Contains(string(r.Output), patch.NotFixed) {
+		if r := s.outcome(o.ID)[0]; r.Status != wire.StatusOK || !r.Remarks.Unfixed ||
+			!strings.Contains(string(r.Output), patch.NotFixed) {
 			s.t.Errorf("got %s with the output %s", r.Status, r.Output)
 		}
 	})

@@ -139,6 +139,7 @@ func (ex *execution) release(ctx context.Context, call caller, s step, begun *jo
 	if plan.InUse && ex.remarks < maxReleaseTexts {
 		ex.remarks++
 		r.Output = asJSON(resource.Output{Stdout: "stays: " + secrets.MaskText(plan.Detail)}, r)
+		r.Remarks.Kept = true
 	}
 
 	// plan.Running means a service that keeps running. It needs a restart if this order changed its files, or if a restart

@@ -87,7 +87,7 @@ func (a *Agent) endCorrection(ctx context.Context, t *risky.Trial, failure strin
 		reach = a.reachBus
 	}
 
-	if err := a.confirm(ctx, t, failure, reach); err != nil {
+	if err := a.confirm(ctx, t, risky.Rejection{Reason: failure}, reach); err != nil {
 		return err
 	}
 

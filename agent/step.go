@@ -176,7 +176,8 @@ func (ex *execution) restart(
 
 	ex.a.enforcer.forgetFailedRestart(s.Resource)
 	if !r.Changed && s.Verb == wire.VerbApply {
-		r.Output = asJSON(resource.Output{Stdout: resourcetype.Restarted}, r)
+		r.Output = asJSON(resource.Output{Stdout: "restarted"}, r)
+		r.Remarks.Restarted = true
 	}
 
 	r.Changed = true

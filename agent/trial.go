@@ -145,21 +145,21 @@ func (ex *execution) recordForUndo(ctx context.Context, s step) error {
 	return err
 }
 
-// failureReason says why the order has to be reverted as incomplete, or returns "".
-func (ex *execution) failureReason() string {
+// failure says why the order has to be reverted as incomplete, or returns the zero value.
+func (ex *execution) failure() risky.Rejection {
 	for _, r := range ex.results {
 		switch {
 		case r.Status == wire.StatusOK:
 		case r.Status == wire.StatusSkipped:
-			return risky.CanceledReason
+			return risky.Rejection{Reason: risky.CanceledReason}
 		case r.Status == wire.StatusError && ex.canWaitForRetry(r.Step):
-			return ""
+			return risky.Rejection{}
 		default:
-			return fmt.Sprintf("task %d failed\n%s", r.Step, r.Error)
+			return risky.Rejection{Reason: fmt.Sprintf("task %d failed\n%s", r.Step, r.Error), FailedStep: new(r.Step)}
 		}
 	}
 
-	return ""
+	return risky.Rejection{}
 }
 
 // canWaitForRetry reports whether the steps before a failed one can stay without it. That is the case for a command
@@ -203,7 +203,9 @@ func (ex *execution) endWatches(ctx context.Context) error {
 func (ex *execution) isUndone() bool { return ex.trial != nil && ex.trial.Report != "" }
 
 // confirm calls Trial.Confirm until the decision is on disk or the agent stops. t may be nil.
-func (a *Agent) confirm(ctx context.Context, t *risky.Trial, failure string, reach func(context.Context) error) error {
+func (a *Agent) confirm(
+	ctx context.Context, t *risky.Trial, failure risky.Rejection, reach func(context.Context) error,
+) error {
 	if t == nil {
 		return nil
 	}
@@ -247,6 +249,8 @@ func (ex *execution) markUndone(aftermath string) {
 		r.Status = wire.StatusUndone
 		r.Changed = false
 		r.Error = ""
+		r.Remarks.UndoReport = i == ex.trial.Step
+		r.Remarks.UndoCause = ex.trial.FailedStep != nil && i == *ex.trial.FailedStep
 		if why, left := ex.trial.Left[i]; left {
 			r.Status = wire.StatusError
 			r.Error = "not undone: " + why

@@ -39,9 +39,25 @@ func TestOnlyARetriedCommandAtTheEndOfItsApplicationSparesARiskyOrder(t *testing
 			results: []wire.StepResult{{Status: wire.StatusError}, {Step: 1, Status: wire.StatusSkipped}},
 		}
 
-		if reason := ex.failureReason(); (reason == "") != c.isKept {
+		if reason := ex.failure().Reason; (reason == "") != c.isKept {
 			t.Errorf("%s: the reason to undo the order is %q", name, reason)
 		}
+	}
+}
+
+func TestUndoneOrderMarksItsReportAndItsCause(t *testing.T) {
+	ex := &execution{
+		a:       &Agent{log: slog.New(slog.DiscardHandler)},
+		trial:   &risky.Trial{},
+		results: []wire.StepResult{{Status: wire.StatusOK}, {Step: 1, Status: wire.StatusInterrupted}},
+	}
+
+	ex.trial.Rejection = ex.failure()
+	ex.markUndone("")
+	result := ex.result()
+	steps := result.StepResults()
+	if steps[0].Remarks != (wire.Remarks{UndoReport: true}) || steps[1].Remarks != (wire.Remarks{UndoCause: true}) {
+		t.Errorf("the results are %+v, want the report in the first and the cause in the second", steps)
 	}
 }
 

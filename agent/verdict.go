@@ -131,7 +131,7 @@ func (ex *execution) conclude(ctx context.Context, reach func(context.Context) e
 	// A machine that is cut off should not wait for its services. But if one of them has stopped the order, only the
 	// verdict knows whether the old version may return.
 	if !ex.hasStoppedAtUnit() {
-		if err := ex.a.confirm(ctx, ex.trial, ex.failureReason(), reach); err != nil {
+		if err := ex.a.confirm(ctx, ex.trial, ex.failure(), reach); err != nil {
 			return v, err
 		}
 	}
@@ -199,10 +199,10 @@ func (ex *execution) hasStoppedAtUnit() bool {
 
 // decide ends the order's trial according to a verdict.
 func (ex *execution) decide(ctx context.Context, v verdict, reach func(context.Context) error) error {
-	failure := ""
+	var failure risky.Rejection
 	switch {
 	case len(v.problems) == 0:
-		failure = ex.failureReason()
+		failure = ex.failure()
 	case v.keepReason == "":
 		return ex.a.endTrial(ctx, ex.trial, ex.rejectionOf(v))
 	}
@@ -447,7 +447,7 @@ func (ex *execution) judgeRollback(ctx context.Context) error {
 		ex.markUndone("; the old version is not running again: " + summarize(v.problems))
 	case len(v.judged) == 0 || v.err != nil:
 		ex.markUndone("")
-	case strings.HasPrefix(ex.trial.Report, risky.UndoneInPart):
+	case ex.trial.Partial:
 		ex.markUndone("; the services run again, but a part of the change is still in place")
 	default:
 		ex.markUndone("; the old version is running again")

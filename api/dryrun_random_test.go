@@ -168,12 +168,12 @@ func (p *planTester) settle() {
 			}
 
 			for i := range c.Tasks {
-				c.Tasks[i].Status = model.TaskOK
+				c.Tasks[i].Outcome = model.OutcomeOK
 			}
 
 			last := &c.Tasks[len(c.Tasks)-1]
 			if len(id)%2 == 0 && id[0]%3 == 0 {
-				last.Status = model.TaskError
+				last.Outcome = model.OutcomeError
 				last.Error = "failed"
 			}
 

@@ -132,7 +132,7 @@ func (s *site) seedForGates() map[string]exchange {
 		work.Failed = true
 		work.Error = "the platform is down"
 		failed, _ := agents.EditChange(tx, agents.FirstOpen(tx, acmeHost(tx, "running").ID).ID)
-		agents.EndPending(failed, "it has failed", false)
+		agents.EndPending(failed, model.OutcomeError, "it has failed")
 		updates := fmt.Appendf(nil, `{"refreshed": %q, "packages": [{"name": "editor", "installed": "1", "offered": "2"}]}`,
 			tx.Now().Format(time.RFC3339))
 		return errors.Join(state.Put(tx, work), agents.PutChange(tx, failed),

@@ -542,7 +542,7 @@ func TestOtherWritesAreAudited(t *testing.T) {
 		for _, c := range state.List[model.Change](tx, model.ChangesOf(host.ID)) {
 			ended, _ := agents.EditChange(tx, c.ID)
 			for i := range ended.Tasks {
-				ended.Tasks[i].Status = model.TaskError
+				ended.Tasks[i].Outcome = model.OutcomeError
 				ended.Tasks[i].Error = "it failed"
 			}
 

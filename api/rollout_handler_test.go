@@ -38,8 +38,9 @@ func (s *site) finish(n int, status model.TaskStatus) (over chan struct{}) {
 					}
 
 					for i := range c.Tasks {
-						c.Tasks[i].Status = status
+						c.Tasks[i].Outcome = model.OutcomeOK
 						if status == model.TaskError {
+							c.Tasks[i].Outcome = model.OutcomeError
 							c.Tasks[i].Error = "no"
 						}
 					}

@@ -40,21 +40,21 @@ func (s *site) carryOut(printed string, fail bool) {
 				t := &c.Tasks[i]
 				switch {
 				case failed:
-					t.Status = model.TaskError
+					t.Outcome = model.OutcomeSkipped
 					t.Error = "skipped: an earlier step failed"
 				case t.Fail != "":
-					t.Status = model.TaskError
+					t.Outcome = model.OutcomeError
 					t.Error = t.Fail
 					t.Reported = true
 					failed = true
 				case fail:
-					t.Status = model.TaskError
+					t.Outcome = model.OutcomeError
 					t.Error = "exit status 1: " + printed
 					t.Output = printed
 					t.Reported = true
 					failed = true
 				default:
-					t.Status = model.TaskOK
+					t.Outcome = model.OutcomeOK
 					t.Output = printed
 					t.Reported = true
 					t.Changed = t.Content != ""

@@ -68,7 +68,7 @@ func TestCancelOfSentChange(t *testing.T) {
 
 	a.waitForReceipt(ds, 3)
 	c := r.getChange(id)
-	if !c.Done || c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskError ||
+	if !c.Done || c.Tasks[0].Status() != model.TaskOK || c.Tasks[1].Status() != model.TaskError ||
 		!strings.HasPrefix(c.Tasks[2].Error, "canceled") {
 		t.Errorf("after the agent has answered: %+v", c)
 	}

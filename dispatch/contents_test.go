@@ -29,7 +29,6 @@ func TestLargeFilesAreSentOnRequest(t *testing.T) {
 		d := plan.Draft{Description: "large", Contents: map[int][]byte{0: large}}
 		d.Tasks = []model.Task{{
 			Description: "write",
-			Status:      model.TaskPending,
 			Type:        "files",
 			Resource:    "/x",
 			Verb:        plan.VerbApply,

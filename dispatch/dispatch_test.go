@@ -37,7 +37,7 @@ func TestOrdersAndReplies(t *testing.T) {
 	a.send(s, wire.KindResult, bus.TopicReply,
 		oneStep(o.ID, 1, wire.StepResult{Step: 0, Status: wire.StatusOK, Changed: true}))
 	a.waitForReceipt(ds, 1)
-	if c := r.getChange(first); c.Done || c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskPending {
+	if c := r.getChange(first); c.Done || c.Tasks[0].Status() != model.TaskOK || c.Tasks[1].Status() != model.TaskPending {
 		t.Fatalf("after the first reply: %+v", c)
 	}
 
@@ -48,7 +48,7 @@ func TestOrdersAndReplies(t *testing.T) {
 	fail := oneStep(o.ID, 2, wire.StepResult{Step: 1, Status: wire.StatusError, Error: "no such owner"})
 	a.send(s, wire.KindResult, bus.TopicReply, fail)
 	a.waitForReceipt(ds, 2)
-	if c := r.getChange(first); !c.Done || c.Tasks[1].Status != model.TaskError || c.Tasks[1].Error != "no such owner" {
+	if c := r.getChange(first); !c.Done || c.Tasks[1].Status() != model.TaskError || c.Tasks[1].Error != "no such owner" {
 		t.Fatalf("after the last reply: %+v", c)
 	}
 
@@ -139,7 +139,7 @@ func TestForgedReplyIsRefused(t *testing.T) {
 	}
 
 	b.waitForReceipt(bds, 2)
-	if c := r.getChange(id); c.Done || c.Tasks[0].Status != model.TaskPending {
+	if c := r.getChange(id); c.Done || c.Tasks[0].Status() != model.TaskPending {
 		t.Fatalf("another agent's reply was recorded: %+v", c)
 	}
 }

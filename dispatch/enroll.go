@@ -239,6 +239,7 @@ func stepOutcome(r wire.StepResult) agents.StepOutcome {
 		Output:      outputText(r.Output),
 
 		DownloadFailed: r.DownloadFailed,
+		Remarks:        model.Remarks(r.Remarks),
 	}
 }
 

@@ -153,7 +153,6 @@ func (r *rig) queueLargeChange(a *FakeAgent, n int) string {
 			d.Tasks = append(d.Tasks, model.Task{
 				OrderNum:    i,
 				Description: strings.Repeat("x", 150),
-				Status:      model.TaskPending,
 				Type:        "files",
 				Resource:    "/x",
 				Verb:        "apply",

@@ -42,7 +42,7 @@ func TestRepliesLostWithHubAreSentAgain(t *testing.T) {
 	r.hub.Load().Kill()
 	r.startHub()
 	r.newTerm()
-	if c := r.getChange(id); c.Done || c.Tasks[0].Status != model.TaskPending {
+	if c := r.getChange(id); c.Done || c.Tasks[0].Status() != model.TaskPending {
 		t.Fatalf("a reply was recorded before the hub was killed: %+v", c)
 	}
 
@@ -65,7 +65,7 @@ func TestRepliesLostWithHubAreSentAgain(t *testing.T) {
 	}
 
 	c := r.getChange(id)
-	if !c.Done || c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskOK {
+	if !c.Done || c.Tasks[0].Status() != model.TaskOK || c.Tasks[1].Status() != model.TaskOK {
 		t.Fatalf("after both replies were sent again: %+v", c)
 	}
 

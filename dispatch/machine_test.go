@@ -209,7 +209,6 @@ func (m *machine) queue(scripts ...string) string {
 			d.Tasks = append(d.Tasks, model.Task{
 				OrderNum:    i,
 				Description: s,
-				Status:      model.TaskPending,
 				Type:        "scripts",
 				Resource:    s,
 				Verb:        "act",

@@ -35,14 +35,14 @@ func TestRestoreRecordsFinishedChanges(t *testing.T) {
 	}
 
 	for _, task := range m.waitDone(succeeded).Tasks {
-		if task.Status != model.TaskOK || !task.Changed {
+		if task.Status() != model.TaskOK || !task.Changed {
 			t.Errorf("task of the successful change: %+v", task)
 		}
 	}
 
 	c := m.waitDone(failed)
-	if c.Tasks[0].Status != model.TaskOK || !strings.Contains(c.Tasks[1].Error, "no such luck") ||
-		!strings.HasPrefix(c.Tasks[2].Error, "skipped") || c.Tasks[1].Interrupted {
+	if c.Tasks[0].Status() != model.TaskOK || !strings.Contains(c.Tasks[1].Error, "no such luck") ||
+		!strings.HasPrefix(c.Tasks[2].Error, "skipped") || c.Tasks[1].IsInterrupted() {
 		t.Errorf("tasks of the failed change: %+v", c.Tasks)
 	}
 
@@ -101,7 +101,7 @@ func TestRestoreDuringChange(t *testing.T) {
 	r.restore(snapshot)
 	poll.Until(r.t, "the agent's sync state", m.inSync)
 	c := r.getChange(id)
-	if c.Done || c.Order == "" || c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskPending {
+	if c.Done || c.Order == "" || c.Tasks[0].Status() != model.TaskOK || c.Tasks[1].Status() != model.TaskPending {
 		t.Errorf("while it runs: %+v", c)
 	}
 
@@ -135,7 +135,7 @@ func TestRestoreRecreatesLaterChanges(t *testing.T) {
 	r.restore(snapshot)
 	poll.Until(r.t, "the agent's sync state", m.inSync)
 	c := r.getChange(done)
-	if c == nil || !c.Done || len(c.Tasks) != 2 || c.Tasks[0].Status != model.TaskOK ||
+	if c == nil || !c.Done || len(c.Tasks) != 2 || c.Tasks[0].Status() != model.TaskOK ||
 		!strings.Contains(c.Tasks[1].Error, "no such luck") {
 		t.Errorf("the finished change: %+v", c)
 	}
@@ -245,7 +245,7 @@ func TestRestoreWithLostJournal(t *testing.T) {
 	r.restore(snapshot)
 	m.start()
 	c := m.waitDone(id)
-	if !c.Tasks[0].Interrupted || c.Tasks[0].Status != model.TaskError || !strings.Contains(c.Tasks[0].Error, "restored") {
+	if !c.Tasks[0].IsInterrupted() || c.Tasks[0].Status() != model.TaskError || !strings.Contains(c.Tasks[0].Error, "restored") {
 		t.Errorf("the task with an unknown outcome: %+v", c.Tasks[0])
 	}
 
@@ -283,7 +283,7 @@ func TestRestoreOfMachineAndCluster(t *testing.T) {
 	r.startHub()
 	r.restore(snapshot)
 	m.start()
-	if c := m.waitDone(id); !c.Tasks[0].Interrupted {
+	if c := m.waitDone(id); !c.Tasks[0].IsInterrupted() {
 		t.Errorf("the task with an unknown outcome: %+v", c.Tasks[0])
 	}
 

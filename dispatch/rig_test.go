@@ -529,7 +529,6 @@ func (r *rig) queueChange(a *FakeAgent, n int) string {
 			d.Tasks = append(d.Tasks, model.Task{
 				OrderNum:    i,
 				Description: "step",
-				Status:      model.TaskPending,
 				Type:        "files",
 				Resource:    "/x",
 				Verb:        "apply",

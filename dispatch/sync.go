@@ -185,6 +185,9 @@ func syncState(s wire.SyncState) agents.SyncState {
 				// The agent sends only one error message per order, which belongs to the first failed step.
 				result.Error = errorText
 				errorText = ""
+
+				// Of the undone steps, only the one that reports the rollback has an error.
+				result.Remarks.UndoReport = result.Status == wire.StatusUndone && result.Error != ""
 			}
 
 			order.Steps = append(order.Steps, stepOutcome(result))

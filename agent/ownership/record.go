@@ -71,7 +71,7 @@ func (c *Change) key(step int) key { return keyOf(c.steps[step].Type, c.steps[st
 // manages reports whether a step applies a resource for an application, and its type can restore it.
 func (c *Change) manages(s *wire.Step) bool {
 	_, ok := c.types.Get(s.Type).(resource.Restorer)
-	return ok && s.Verb == wire.VerbApply && s.Monitor != nil && *s.Monitor && s.Fail == ""
+	return ok && s.Verb == wire.VerbApply && s.KeepsResource() && s.Fail == ""
 }
 
 // observe describes a resource as it is now.

@@ -110,9 +110,9 @@ func (m *Machine) RunGuard(ctx context.Context) error {
 
 		err = m.locked(func(r *Record) error {
 			pending = r.Pending() && r.ID == watched.ID
-			if reason := r.overdueReason(); pending && reason != "" {
+			if rejection := r.overdue(); pending && rejection.Reason != "" {
 				pending = false
-				return m.undo(ctx, r, reason)
+				return m.undo(ctx, r, rejection)
 			}
 
 			if !r.Pending() {
@@ -135,18 +135,18 @@ func (m *Machine) RunGuard(ctx context.Context) error {
 	return errors.Join(err, restartErr)
 }
 
-// overdueReason returns why the guard must undo a pending change now, or "".
-func (r Record) overdueReason() string {
+// overdue returns why the guard must undo a pending change now, or the zero value.
+func (r Record) overdue() Rejection {
 	switch now := sys.SinceBoot(); {
 	case r.Reason != "":
-		return r.Reason
+		return r.Rejection
 	case r.Boot != sys.BootID():
-		return rebootReason
+		return rejectionAfterReboot()
 	case now > r.Deadline && errors.Is(unix.Kill(r.PID, 0), unix.ESRCH):
-		return fmt.Sprintf("the agent stopped, and was not back within %.0f s", r.timeout().Seconds())
+		return Rejection{Reason: fmt.Sprintf("the agent stopped, and was not back within %.0f s", r.timeout().Seconds())}
 	case now > r.Latest:
-		return "the agent did not confirm the change in time"
+		return Rejection{Reason: "the agent did not confirm the change in time"}
 	}
 
-	return ""
+	return Rejection{}
 }

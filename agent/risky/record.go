@@ -64,6 +64,8 @@ type Record struct {
 	Ended  time.Time      `json:"ended,omitzero"`
 	Report string         `json:"report,omitempty"` // of undoing; the first line quotes no program
 	Left   map[int]string `json:"left,omitempty"`   // why steps could not be undone
+	// Partial is true if undoing has left something behind.
+	Partial bool `json:"partial,omitempty"`
 }
 
 // Rejection says why a change is undone. The zero value keeps the change.
@@ -73,6 +75,10 @@ type Rejection struct {
 	// Broken lists the services that have failed. Restart lists the ones that undoing the steps would not restart.
 	Broken  []string `json:"broken,omitempty"`
 	Restart []string `json:"restart,omitempty"`
+	// FailedStep is the step whose failure is the reason, if any.
+	FailedStep *int `json:"failedStep,omitempty"`
+	// Rebooted is true if the reason is that the machine was restarted.
+	Rebooted bool `json:"rebooted,omitempty"`
 }
 
 // Pending reports whether the change must not stay as it is: it has an unconfirmed risky step, or is being undone.

@@ -78,7 +78,7 @@ func (f *fixture) expect(contents, record string) {
 func TestFailureBeforeFirstRiskyStepUndoesNothing(t *testing.T) {
 	f := newFixture(t)
 	f.must(f.change(0, "/a", false))
-	f.must(f.Confirm(t.Context(), "task 1 failed", nil))
+	f.must(f.Confirm(t.Context(), Rejection{Reason: "task 1 failed"}, nil))
 	f.expect("new old", "")
 }
 
@@ -93,7 +93,7 @@ func TestResumedTrialKeepsItsSnapshotsAndDeadline(t *testing.T) {
 		t.Error("a repeated step moved the deadline")
 	}
 
-	f.must(f.Confirm(t.Context(), "task 2 failed", nil))
+	f.must(f.Confirm(t.Context(), Rejection{Reason: "task 2 failed"}, nil))
 	f.expect("old old", "undone: task 2 failed\nput back: /b, /a")
 }
 
@@ -106,7 +106,7 @@ func TestGuardOverrulesAgentThatHangs(t *testing.T) {
 		t.Errorf("a step after undoing: %v", err)
 	}
 
-	f.must(f.Confirm(t.Context(), "", nil))
+	f.must(f.Confirm(t.Context(), Rejection{}, nil))
 	f.expect("old old", "did not confirm the change in time")
 }
 
@@ -122,7 +122,7 @@ func TestUndoContinuesAfterErrorAndReportsIt(t *testing.T) {
 	f := newFixture(t)
 	f.must(errors.Join(f.change(0, "/a", true), f.change(1, "/b", true),
 		os.Remove(f.root+"/b"), os.Mkdir(f.root+"/b", 0o700)))
-	f.must(f.Confirm(t.Context(), "why", nil))
+	f.must(f.Confirm(t.Context(), Rejection{Reason: "why"}, nil))
 	f.expect("old ", "undone in part: why\nput back: /a\nnot undone: /b (")
 }
 
@@ -159,7 +159,7 @@ func TestUndoReportsEditsThatAreLost(t *testing.T) {
 			s.Risky = &wire.Risky{Timeout: 3600}
 			f.must(f.Before(t.Context(), 0, s, []byte(d.Expand(c.first))))
 			_, _ = d.Type.Apply(t.Context(), d.ID, s.Want) // some cases fail
-			f.must(f.Confirm(t.Context(), "why", nil))
+			f.must(f.Confirm(t.Context(), Rejection{Reason: "why"}, nil))
 			f.expect("old old", d.Expand(c.report))
 			d.Expect("cat app/page", c.content)
 		})
@@ -170,7 +170,7 @@ func TestCancellationEndsTheWait(t *testing.T) {
 	f := newFixture(t)
 	f.must(f.change(0, "/a", true))
 	f.Canceled = func() bool { return true }
-	f.must(f.Confirm(t.Context(), "", func(context.Context) error { return errors.New("cut off") }))
+	f.must(f.Confirm(t.Context(), Rejection{}, func(context.Context) error { return errors.New("cut off") }))
 	f.expect("old old", CanceledReason)
 }
 

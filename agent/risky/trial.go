@@ -42,7 +42,9 @@ const (
 // CanceledReason is why a canceled change is undone.
 const CanceledReason = "the change was canceled"
 
-const rebootReason = "the machine was restarted before the change was confirmed"
+func rejectionAfterReboot() Rejection {
+	return Rejection{Reason: "the machine was restarted before the change was confirmed", Rebooted: true}
+}
 
 // ErrNotBegun is returned by Trial.Before for a step that must not run.
 var ErrNotBegun = errors.New("not begun, since it could not be undone")
@@ -91,7 +93,7 @@ func (m *Machine) Recover(ctx context.Context, id string) error {
 		}
 
 		if !r.isGuarded() {
-			return m.undo(ctx, r, r.Reason)
+			return m.undo(ctx, r, r.Rejection)
 		}
 
 		r.PID = os.Getpid()
@@ -100,14 +102,14 @@ func (m *Machine) Recover(ctx context.Context, id string) error {
 			m.Log.Warn("a risky change continues without a new guard", "error", err)
 		}
 
-		reason := "the agent stopped before the change was confirmed"
+		rejection := Rejection{Reason: "the agent stopped before the change was confirmed"}
 		if r.Boot != sys.BootID() {
-			reason = rebootReason
+			rejection = rejectionAfterReboot()
 		} else if r.ID == id && r.Reason == "" {
 			return nil
 		}
 
-		return m.undo(ctx, r, reason)
+		return m.undo(ctx, r, rejection)
 	})
 }
 
@@ -320,18 +322,18 @@ func (t *Trial) setDeadline(limit time.Duration) error {
 // Confirm is called after the last step. If a risky step has begun, it either ends the deadline or reverts the change.
 // After a rollback, t.Report is set.
 //
-// failure says why the change is incomplete, or is "" if all steps succeeded. In that case the check commands of the
+// failure says why the change is incomplete, or is zero if all steps succeeded. In that case the check commands of the
 // risky steps must pass, and so must reach, which tests the connection to the orchestrator and may be nil. If ctx ends
 // before the decision, the trial stays pending. Confirm may be repeated.
-func (t *Trial) Confirm(ctx context.Context, failure string, reach func(context.Context) error) error {
+func (t *Trial) Confirm(ctx context.Context, failure Rejection, reach func(context.Context) error) error {
 	if !t.Pending() {
 		return nil
 	}
 
-	if failure == "" {
-		failure = t.test(ctx, reach)
+	if failure.Reason == "" {
+		failure.Reason = t.test(ctx, reach)
 		if t.canceled() {
-			failure = CanceledReason
+			failure.Reason = CanceledReason
 		}
 	}
 
@@ -339,7 +341,7 @@ func (t *Trial) Confirm(ctx context.Context, failure string, reach func(context.
 		return ctx.Err()
 	}
 
-	return t.decide(ctx, Rejection{Reason: failure}, func(r *Record) error {
+	return t.decide(ctx, failure, func(r *Record) error {
 		t.m.Log.Info("a change with risky steps is confirmed", "what", r.Title)
 		r.Confirmed = true
 		return t.m.save(r)
@@ -372,7 +374,7 @@ func (t *Trial) decide(ctx context.Context, rejection Rejection, keep func(*Reco
 		switch {
 		case !r.Ended.IsZero():
 		case r.Reason != "":
-			err = t.m.undo(ctx, &r, r.Reason)
+			err = t.m.undo(ctx, &r, r.Rejection)
 		default:
 			err = keep(&r)
 		}

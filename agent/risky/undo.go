@@ -17,9 +17,6 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// UndoneInPart begins the report of a rollback that has left something behind.
-const UndoneInPart = "undone in part: "
-
 // maxListed limits each list of a report.
 const maxListed = 12
 
@@ -41,10 +38,13 @@ type phase struct {
 }
 
 // undo reverts a pending risky change as far as possible, writes a report into r, and marks the change as ended. A
-// reason that r already has takes precedence over reason. Steps that cannot be reverted are listed in the report. An
+// reason that r already has takes precedence over rejection. Steps that cannot be reverted are listed in the report. An
 // error means only that the outcome could not be stored. The caller holds the lock.
-func (m *Machine) undo(ctx context.Context, r *Record, reason string) error {
-	r.Reason = cmp.Or(r.Reason, reason)
+func (m *Machine) undo(ctx context.Context, r *Record, rejection Rejection) error {
+	if r.Reason == "" {
+		r.Rejection = rejection
+	}
+
 	r.Left = map[int]string{}
 
 	// Only the first line is logged. The rest may quote a program's output.
@@ -60,9 +60,10 @@ func (m *Machine) undo(ctx context.Context, r *Record, reason string) error {
 	}
 
 	u.undoAll(context.WithoutCancel(ctx))
+	r.Partial = len(u.left) > 0
 	r.Report = "undone: " + why
-	if len(u.left) > 0 {
-		r.Report = UndoneInPart + why
+	if r.Partial {
+		r.Report = "undone in part: " + why
 	}
 
 	r.Report += reportLine("put back", u.putBack) + reportLine("then", u.ran) + reportLine("not undone", u.left)
@@ -208,7 +209,7 @@ func (u *rollback) undoAll(ctx context.Context) {
 	}
 
 	// After a reboot, even services that the change never restarted are running with the new files.
-	if u.r.Reason == rebootReason {
+	if u.r.Rebooted {
 		u.restartBootedServices(ctx)
 	}
 

@@ -210,17 +210,13 @@ func (m *Machine) Upgrade(
 	return m.packages.Upgrade(ctx, wanted, m.declared(), begin)
 }
 
-// Verify returns an error if a package is only partly installed. Otherwise it returns the summary of a patch whose
-// services pass their test too.
-func (m *Machine) Verify(ctx context.Context) (string, error) {
+// Verify returns an error if a package is only partly installed. Otherwise it reports whether the agent can
+// check the services of this machine.
+func (m *Machine) Verify(ctx context.Context) (checksServices bool, err error) {
 	defer m.rescan()
 	if err := m.packages.CheckFinished(ctx); err != nil {
-		return "", fmt.Errorf("%w: patch the host to complete them", err)
+		return false, fmt.Errorf("%w: patch the host to complete them", err)
 	}
 
-	if !hasSystemd() {
-		return patch.ServicesUnchecked, nil
-	}
-
-	return "no service has failed", nil
+	return hasSystemd(), nil
 }

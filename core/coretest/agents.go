@@ -73,7 +73,6 @@ func (w *World) Draft(hostID string, n int) *model.Change {
 			d.Tasks = append(d.Tasks, model.Task{
 				OrderNum:    i,
 				Description: "step",
-				Status:      model.TaskPending,
 				Type:        "files",
 				Resource:    "/x",
 				Verb:        "apply",
@@ -154,7 +153,7 @@ func (w *World) TakeResources(hostID string) string {
 	var all []string
 	for _, c := range w.Open(hostID) {
 		for _, t := range c.Tasks {
-			if t.Monitor != nil && !*t.Monitor {
+			if t.ReleasesResource() {
 				t.Resource = "-" + t.Resource
 			}
 

@@ -147,11 +147,11 @@ func (w *World) Finish(hostID string, failing ...int) {
 		for _, c := range open {
 			e, _ := agents.EditChange(tx, c.ID)
 			for i := range e.Tasks {
-				e.Tasks[i].Status = model.TaskOK
+				e.Tasks[i].Outcome = model.OutcomeOK
 			}
 
 			for _, i := range failing {
-				e.Tasks[i].Status = model.TaskError
+				e.Tasks[i].Outcome = model.OutcomeError
 				e.Tasks[i].Error = "failed"
 			}
 
@@ -182,8 +182,8 @@ func TaskLine(t *testing.T, tasks []model.Task) string {
 	t.Helper()
 	var parts []string
 	for i, task := range tasks {
-		if task.OrderNum != i || task.Status != model.TaskPending {
-			t.Errorf("task %d has number %d and status %s", i, task.OrderNum, task.Status)
+		if task.OrderNum != i || task.Status() != model.TaskPending {
+			t.Errorf("task %d has number %d and status %s", i, task.OrderNum, task.Status())
 		}
 
 		s := task.Verb + " " + task.Type + " " + task.Resource

@@ -23,7 +23,7 @@ func WithTasks(r state.Reader, c *model.Change) *model.Change {
 		first := len(out.Tasks)
 		for i, t := range catalogTasks(r, c.OrgID, catalog) {
 			t.OrderNum = first + i
-			t.Status = model.TaskPending
+			t.Outcome = model.OutcomePending
 
 			// Restart holds task numbers relative to the catalog. The catalog is shared, so shift a copy.
 			if len(t.Restart) > 0 {

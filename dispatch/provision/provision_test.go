@@ -258,7 +258,7 @@ func (w *fixture) finish() {
 		for _, id := range state.Keys[model.Change](tx, model.OpenChangesOf(w.host)) {
 			c, _ := agents.EditChange(tx, id)
 			for i := range c.Tasks {
-				c.Tasks[i].Status = model.TaskOK
+				c.Tasks[i].Outcome = model.OutcomeOK
 			}
 
 			c.Done = true

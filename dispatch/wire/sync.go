@@ -126,6 +126,7 @@ func (r *Result) StepResults() []StepResult {
 			s.Error = d.Error
 			s.Output = d.Output
 			s.DownloadFailed = d.DownloadFailed
+			s.Remarks = d.Remarks
 		}
 
 		out = append(out, s)

@@ -137,6 +137,16 @@ type Step struct {
 	serverFields
 }
 
+// KeepsResource reports whether the step applies a declared resource, which the agent watches from then on.
+func (s *Step) KeepsResource() bool { return s.Monitor != nil && *s.Monitor }
+
+// ReleasesResource reports whether the step gives up its resource, so that the agent stops watching it.
+func (s *Step) ReleasesResource() bool { return s.Monitor != nil && !*s.Monitor }
+
+// ManagesResource reports whether the step keeps or releases its resource. Other steps, such as a restart, don't change
+// what the agent watches.
+func (s *Step) ManagesResource() bool { return s.Monitor != nil }
+
 // Risky marks a step as dangerous. If the step changes something, its whole order is rolled back unless the check
 // passes and the agent can still reach the bus.
 type Risky struct {
@@ -193,7 +203,20 @@ type StepResult struct {
 	Changed bool            `json:"changed,omitempty"`
 	Output  json.RawMessage `json:"output,omitempty"` // of VerbAct
 	// DownloadFailed is set if the step has failed in a download, even if its order was then undone.
-	DownloadFailed bool `json:"downloadFailed,omitempty"`
+	DownloadFailed bool    `json:"downloadFailed,omitempty"`
+	Remarks        Remarks `json:"remarks,omitzero"`
+}
+
+// Remarks are the facts about a step that the orchestrator acts on, besides its status. The step's output or error
+// explains them to people.
+type Remarks struct {
+	UndoReport        bool `json:"undoReport,omitempty"`        // its error is the report of the rollback
+	UndoCause         bool `json:"undoCause,omitempty"`         // its failure has caused the rollback
+	Restarted         bool `json:"restarted,omitempty"`         // it has only restarted its service
+	Kept              bool `json:"kept,omitempty"`              // the resource that it released is in use, and stays
+	RebootPending     bool `json:"rebootPending,omitempty"`     // the machine still needs a reboot
+	ServicesUnchecked bool `json:"servicesUnchecked,omitempty"` // the agent can't check the services after a patch
+	Unfixed           bool `json:"unfixed,omitempty"`           // the machine may still run vulnerable code
 }
 
 // StepTime says when a step ran, in Unix milliseconds.

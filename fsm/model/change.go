@@ -22,17 +22,16 @@ const (
 // Agents receive the result of Planned, and refuse a field that dispatch/wire.Step lacks. A new field therefore needs
 // omitempty and a since tag. If only the server needs it, put it into an object named "notes", which agents ignore.
 type Task struct {
-	OrderNum    int        `json:"orderNum,omitempty"` // from 0 without gaps
-	Description string     `json:"description"`
-	Status      TaskStatus `json:"status,omitempty"`
-	Error       string     `json:"error,omitempty"` // never empty when Status is ERROR
-	Interrupted bool       `json:"interrupted,omitempty"`
-	Undone      bool       `json:"undone,omitempty"`   // the agent undid its change; Status is ERROR
-	Resolved    bool       `json:"resolved,omitempty"` // it failed, and a later change, which may be deleted, repaired it
-	Changed     bool       `json:"changed,omitempty"`
-	Output      string     `json:"output,omitempty"`
+	OrderNum    int         `json:"orderNum,omitempty"` // from 0 without gaps
+	Description string      `json:"description"`
+	Outcome     TaskOutcome `json:"outcome,omitempty"`
+	Error       string      `json:"error,omitempty"`    // for people; never empty when the status is ERROR
+	Resolved    bool        `json:"resolved,omitempty"` // it failed, and a later change, which may be deleted, repaired it
+	Changed     bool        `json:"changed,omitempty"`
+	Output      string      `json:"output,omitempty"`
 	// Reported is true if Error and Output come from the machine, and therefore may contain secrets.
-	Reported bool `json:"reported,omitempty"`
+	Reported bool    `json:"reported,omitempty"`
+	Remarks  Remarks `json:"remarks,omitzero"`
 
 	// The following fields are sent to the agent. See dispatch/wire.Step.
 	Type     string          `json:"collection"`
@@ -49,7 +48,7 @@ type Task struct {
 	Notifies   []string        `json:"notifies,omitempty"`
 	Handles    string          `json:"handles,omitempty"`
 	IfNotified bool            `json:"ifNotified,omitempty"`
-	Monitor    *bool           `json:"monitor,omitempty"`
+	Monitor    *bool           `json:"monitor,omitempty"` // see KeepsResource and ReleasesResource
 	Watch      json.RawMessage `json:"watch,omitempty"`
 	Purge      bool            `json:"purge,omitempty"`
 	Dropped    bool            `json:"dropped,omitempty"`
@@ -82,20 +81,29 @@ type Origin struct {
 func (t *Task) Planned() Task {
 	out := *t
 	out.OrderNum = 0
-	out.Status = ""
+	out.Outcome = OutcomePending
 	out.Error = ""
 	out.Output = ""
-	out.Interrupted = false
 	out.Resolved = false
 	out.Changed = false
 	out.Reported = false
-	out.Undone = false
+	out.Remarks = Remarks{}
 	return out
 }
 
+// KeepsResource reports whether the task applies a declared resource, which the agent watches from then on.
+func (t *Task) KeepsResource() bool { return t.Monitor != nil && *t.Monitor }
+
+// ReleasesResource reports whether the task gives up its resource, so that the agent stops watching it.
+func (t *Task) ReleasesResource() bool { return t.Monitor != nil && !*t.Monitor }
+
+// ManagesResource reports whether the task keeps or releases its resource. Other tasks, such as a restart, don't change
+// what the agent watches.
+func (t *Task) ManagesResource() bool { return t.Monitor != nil }
+
 // Attempted reports whether the task failed on the machine or was interrupted there, so that it may have had an effect.
 func (t *Task) Attempted() bool {
-	return t.Status == TaskError && t.Fail == "" && !t.Undone && (t.Reported || t.Interrupted)
+	return t.Status() == TaskError && t.Fail == "" && t.Outcome != OutcomeUndone && (t.Reported || t.IsInterrupted())
 }
 
 // Catalog refers to a list of planned tasks, which is kept in the content store as a JSON array of Task. Hosts with
@@ -105,14 +113,15 @@ type Catalog struct {
 	Tasks  int    `json:"tasks"` // number of tasks
 }
 
-// TaskResult holds the error and output shared by one or more consecutive tasks. Their statuses are in Change.Outcomes.
+// TaskResult holds the error and output shared by one or more consecutive tasks. Their outcomes are in Change.Outcomes.
 type TaskResult struct {
-	From     int    `json:"from"`            // orderNum of the first
-	Count    int    `json:"count,omitempty"` // number of tasks; 0 means 1
-	Error    string `json:"error,omitempty"`
-	Output   string `json:"output,omitempty"`
-	Resolved bool   `json:"resolved,omitempty"`
-	Reported bool   `json:"reported,omitempty"`
+	From     int     `json:"from"`            // orderNum of the first
+	Count    int     `json:"count,omitempty"` // number of tasks; 0 means 1
+	Error    string  `json:"error,omitempty"`
+	Output   string  `json:"output,omitempty"`
+	Resolved bool    `json:"resolved,omitempty"`
+	Reported bool    `json:"reported,omitempty"`
+	Remarks  Remarks `json:"remarks,omitzero"`
 }
 
 // TaskTime says when a task ran, in Unix milliseconds of the machine's clock.

@@ -133,15 +133,20 @@ type TaskView struct {
 	OrderNum    int        `json:"orderNum"`
 	Description string     `json:"description"`
 	Status      TaskStatus `json:"status"`
-	Error       string     `json:"error"`                 // "" unless Status is ERROR
-	Interrupted bool       `json:"interrupted,omitempty"` // it was cut off, and its effect is unknown
-	Changed     bool       `json:"changed,omitempty"`     // it changed the machine
-	Output      string     `json:"output,omitempty"`      // what its program printed
-	Started     string     `json:"started,omitempty"`
-	Ended       string     `json:"ended,omitempty"`
-	Application string     `json:"application,omitempty"` // the application that the task belongs to
-	Diff        string     `json:"diff,omitempty"`        // if requested, a diff from the previously written file
-	Waiting     string     `json:"waiting,omitempty"`     // while it is pending: why it is not done yet
+	Error       string     `json:"error"` // "" unless Status is ERROR
+	// Outcome says in which way the task has not succeeded, if Status is ERROR.
+	Outcome TaskOutcome `json:"outcome,omitempty" enum:"error,interrupted,skipped,undone,canceled,expired,abandoned"`
+	// UndoReport is true if Error is the agent's report about undoing the whole change.
+	UndoReport bool `json:"undoReport,omitempty"`
+
+	Interrupted bool   `json:"interrupted,omitempty"` // it was cut off, and its effect is unknown
+	Changed     bool   `json:"changed,omitempty"`     // it changed the machine
+	Output      string `json:"output,omitempty"`      // what its program printed
+	Started     string `json:"started,omitempty"`
+	Ended       string `json:"ended,omitempty"`
+	Application string `json:"application,omitempty"` // the application that the task belongs to
+	Diff        string `json:"diff,omitempty"`        // if requested, a diff from the previously written file
+	Waiting     string `json:"waiting,omitempty"`     // while it is pending: why it is not done yet
 }
 
 // Rollouts returns the keys of all rollouts that wait for the change.

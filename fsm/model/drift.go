@@ -133,7 +133,7 @@ func (d *DriftRow) Title() string { return cmp.Or(d.Path, d.Name) }
 
 // HasApplied reports whether a task of the change has succeeded on a drifted resource. The tasks must be loaded.
 func (c *Change) HasApplied(drift *DriftRow) bool {
-	return slices.ContainsFunc(c.Tasks, func(task Task) bool { return task.Status == TaskOK && drift.IsOf(&task) })
+	return slices.ContainsFunc(c.Tasks, func(task Task) bool { return task.Status() == TaskOK && drift.IsOf(&task) })
 }
 
 // IsOutage reports whether the drift is a service or container that is down or unhealthy, and is not waived.

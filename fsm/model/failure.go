@@ -48,7 +48,7 @@ func (f *HostFailure) For(seesSecrets func([]Owner) bool) *Failure {
 
 // IsCause reports whether a task failed by itself, as opposed to being skipped or undone because of another.
 func (t *Task) IsCause() bool {
-	return t.Status == TaskError && !t.Undone && !strings.HasPrefix(t.Error, "skipped: ")
+	return t.Status() == TaskError && t.Outcome != OutcomeUndone && t.Outcome != OutcomeSkipped
 }
 
 // Failure describes why the change failed, or returns nil if no task failed. It prefers the task that caused an
@@ -59,7 +59,7 @@ func (c *Change) Failure(isOpen func(*Task) bool) *HostFailure {
 	undoneFor := c.undoneCause()
 	for i := range c.Tasks {
 		task := &c.Tasks[i]
-		counts := task.Status == TaskError && (isOpen == nil || isOpen(task))
+		counts := task.Status() == TaskError && (isOpen == nil || isOpen(task))
 		if !counts {
 			continue
 		}
@@ -77,7 +77,7 @@ func (c *Change) Failure(isOpen func(*Task) bool) *HostFailure {
 	full := Failure{Change: c.OrderNum, Application: cause.Origin.Application, Resource: cause.Label()}
 
 	// A command with once also gets a Fail when it has failed on another host.
-	full.Refused = (cause.Guard && !cause.Interrupted && cause.IsCause()) || (cause.Fail != "" && !cause.Once)
+	full.Refused = (cause.Guard && !cause.IsInterrupted() && cause.IsCause()) || (cause.Fail != "" && !cause.Once)
 	text := cause.Error
 	if cause == undoneFor {
 		text = c.undoReport().Error

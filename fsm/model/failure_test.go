@@ -8,23 +8,29 @@ import (
 
 func TestFailureOfAnUndoneChangeNamesItsCause(t *testing.T) {
 	undone := func(description string) model.Task {
-		return model.Task{Description: description, Status: model.TaskError, Undone: true, Error: model.UndoneText}
+		return model.Task{Description: description, Outcome: model.OutcomeUndone, Error: model.UndoneText}
 	}
 
-	for report, want := range map[string]string{
-		"undone: task 2 failed\nput back: /a\ncause: planted": "third: undone: task 2 failed … cause: planted",
-		"undone: the check failed":                            "second: undone: the check failed",
-		"undone: task 9 failed":                               "first: undone: task 9 failed",
+	for _, c := range []struct {
+		report     string
+		thirdFails bool
+		want       string
+	}{
+		{"undone: task 2 failed\nput back: /a\ncause: planted", true, "third: undone: task 2 failed … cause: planted"},
+		{"undone: the check failed", false, "second: undone: the check failed"},
+		{"undone: task 2 failed", false, "second: undone: task 2 failed"}, // the text decides nothing
 	} {
 		change := model.Change{Tasks: []model.Task{undone("first"), undone("second"), undone("third")}}
-		change.Tasks[0].Error = report
+		change.Tasks[0].Error = c.report
+		change.Tasks[0].Remarks.UndoReport = true
+		change.Tasks[2].Remarks.UndoCause = c.thirdFails
 		change.Tasks[0].Reported = true
 		change.Tasks[1].Risky = &model.Risky{}
 		change.Secrets = []model.Owner{{}}
 
 		failure := change.Failure(nil)
-		if got := failure.Full.String(); got != want {
-			t.Errorf("the failure for %q is %q, want %q", report, got, want)
+		if got := failure.Full.String(); got != c.want {
+			t.Errorf("the failure for %q is %q, want %q", c.report, got, c.want)
 		}
 
 		if failure.Public.Error != "" {

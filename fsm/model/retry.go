@@ -43,14 +43,14 @@ func (c *Change) NextRetry() Retry {
 
 // commandRetry returns the retry that the first failed task declares. Its delay is 0 if there is none.
 func (c *Change) commandRetry() Retry {
-	first := slices.IndexFunc(c.Tasks, func(t Task) bool { return t.Status == TaskError })
+	first := slices.IndexFunc(c.Tasks, func(t Task) bool { return t.Status() == TaskError })
 	if first < 0 {
 		return Retry{}
 	}
 
 	// Only a person can decide about a command whose effect is unknown, or about a change that had to be undone.
 	task := &c.Tasks[first]
-	if !task.Attempted() || task.Interrupted || c.UndoneSummary() != "" {
+	if !task.Attempted() || task.IsInterrupted() || c.UndoneSummary() != "" {
 		return Retry{}
 	}
 

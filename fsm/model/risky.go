@@ -1,8 +1,8 @@
 package model
 
 import (
+	"cmp"
 	"encoding/json"
-	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -83,28 +83,28 @@ func (c *checker) command(label string, argv []string) {
 	}
 }
 
-// UndoneText is the error of the tasks of an undone change, except for the one that carries the agent's report.
-const UndoneText = "undone with the rest of the change"
-
 // FirstTask returns the index of the first task with a status, or -1. It passes over the tasks that were only undone
 // with the rest of their change, if another one says why.
 func FirstTask(tasks []Task, status TaskStatus) int {
-	first := slices.IndexFunc(tasks, func(t Task) bool { return t.Status == status })
-	return max(first, slices.IndexFunc(tasks, func(t Task) bool { return t.Status == status && t.Error != UndoneText }))
+	first := slices.IndexFunc(tasks, func(t Task) bool { return t.Status() == status })
+	explained := slices.IndexFunc(tasks, func(t Task) bool {
+		return t.Status() == status && (t.Outcome != OutcomeUndone || t.Remarks.UndoReport)
+	})
+	return max(first, explained)
 }
 
 // undoReport returns the task whose error is the agent's report of a rollback, or nil.
 func (c *Change) undoReport() *Task {
-	return find(c.Tasks, func(t *Task) bool {
-		return strings.HasPrefix(t.Error, "undone: ") || strings.HasPrefix(t.Error, "undone in part: ")
-	})
+	return find(c.Tasks, func(t *Task) bool { return t.Remarks.UndoReport })
 }
 
 // UndoneSummary returns a one-line explanation such as "undone: the bus did not answer" if the agent undid the change,
 // and "" otherwise. The result contains no secrets, so anyone who may read the host may see it. The tasks must be
 // loaded.
 func (c *Change) UndoneSummary() string {
-	undone := slices.ContainsFunc(c.Tasks, func(t Task) bool { return t.Undone && (t.Successor == "" || t.Risky != nil) })
+	undone := slices.ContainsFunc(c.Tasks, func(t Task) bool {
+		return t.Outcome == OutcomeUndone && (t.Successor == "" || t.Risky != nil)
+	})
 	if !undone || slices.ContainsFunc(c.Tasks, func(t Task) bool { return t.Secret && t.Fail != "" }) {
 		return ""
 	}
@@ -127,15 +127,11 @@ func (c *Change) undoneCause() *Task {
 	}
 
 	// The task of a broken service carries the report itself. Otherwise the first task does, whichever has failed.
-	var num int
-	_, reason, _ := strings.Cut(report.Error, ": ")
-	if _, err := fmt.Sscanf(reason, "task %d failed", &num); err != nil {
-		num = slices.IndexFunc(c.Tasks, func(t Task) bool { return t.Risky != nil })
-	}
-
-	if report != &c.Tasks[0] || num < 0 || num >= len(c.Tasks) {
+	if report != &c.Tasks[0] {
 		return report
 	}
 
-	return &c.Tasks[num]
+	failed := find(c.Tasks, func(t *Task) bool { return t.Remarks.UndoCause })
+	firstRisky := find(c.Tasks, func(t *Task) bool { return t.Risky != nil })
+	return cmp.Or(failed, firstRisky, report)
 }

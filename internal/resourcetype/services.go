@@ -64,6 +64,3 @@ const (
 // Unhealthy is a key in an observed state. Its value says why a running service or container doesn't work, and may
 // quote its health check.
 const Unhealthy = "unhealthy"
-
-// Restarted is the output of a step that had nothing to change about its service, and has only restarted it.
-const Restarted = "restarted"

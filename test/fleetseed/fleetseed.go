@@ -217,9 +217,9 @@ func putChange(tx *state.Tx, h *model.HostRow, failed bool) error {
 	}}
 
 	digest, err := state.PutContent(tx, h.OrgID, model.ToJSON(tasks))
-	tasks[0].Status = model.TaskOK
+	tasks[0].Outcome = model.OutcomeOK
 	if failed {
-		tasks[0].Status = model.TaskError
+		tasks[0].Outcome = model.OutcomeError
 		tasks[0].Error = "exit status 1"
 	}
 

@@ -162,21 +162,20 @@ func expireChange(tx *state.Tx, id string, cutoff time.Time) (bool, error) {
 		return false, err
 	}
 
-	// A change that was already sent ends when its order is closed. If the agent has replied, tasks may have taken effect,
-	// so they are marked as interrupted (the last argument).
+	// A change that was already sent ends when its order is closed. If the agent has replied, tasks may have taken effect.
 	if order, ok := state.Edit[model.Order](tx, change.Order); ok && !order.Done {
 		if order.Answered {
-			return true, agents.CloseOrder(tx, order,
-				agents.ExpiredPrefix+text+", and it had begun this change; check the machine, then retry the change", true)
+			return true, agents.CloseOrder(tx, order, model.OutcomeAbandoned,
+				"expired: "+text+", and it had begun this change; check the machine, then retry the change")
 		}
 
-		return true, agents.CloseOrder(tx, order,
-			agents.ExpiredPrefix+text+"; retry the change once the machine is back", false)
+		return true, agents.CloseOrder(tx, order, model.OutcomeExpired,
+			"expired: "+text+"; retry the change once the machine is back")
 	}
 
 	// The change has no open order, so nothing can be running on the machine.
 	edit, _ := agents.EditChange(tx, id)
-	agents.EndPending(edit, agents.ExpiredPrefix+text+"; retry the change once the machine is back", false)
+	agents.EndPending(edit, model.OutcomeExpired, "expired: "+text+"; retry the change once the machine is back")
 	if err := notify.ChangeEnded(tx, edit); err != nil {
 		return false, err
 	}

@@ -67,8 +67,8 @@ func (u *cleanerWorld) queue(host string, n int) (ids []string) {
 			c, err := delivery.QueueChange(tx, host, plan.Draft{
 				Description: "a change",
 				Tasks: []model.Task{
-					{OrderNum: 0, Description: "a", Status: model.TaskPending, Type: "files", Resource: "/a", Verb: "apply"},
-					{OrderNum: 1, Description: "b", Status: model.TaskPending, Type: "files", Resource: "/b", Verb: "apply"},
+					{OrderNum: 0, Description: "a", Type: "files", Resource: "/a", Verb: "apply"},
+					{OrderNum: 1, Description: "b", Type: "files", Resource: "/b", Verb: "apply"},
 				},
 			})
 			if err == nil {
@@ -143,7 +143,7 @@ func TestChangesOfHostsThatStayAwayExpire(t *testing.T) {
 	u.Do(func(tx *state.Tx) error {
 		return agents.RecordResult(tx, "a1", order.ID, []agents.StepOutcome{{Step: 0, OK: true}})
 	})
-	if c := u.change(gone[0]); c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskError {
+	if c := u.change(gone[0]); c.Tasks[0].Status() != model.TaskOK || c.Tasks[1].Status() != model.TaskError {
 		t.Errorf("after a late reply: %+v", c)
 	}
 
@@ -177,7 +177,7 @@ func TestChangeThatWasBegunExpires(t *testing.T) {
 	u.expire(0)
 	u.pass(61 * time.Minute)
 	u.expire(1)
-	if c := u.change(id); !c.Done || c.Tasks[0].Status != model.TaskOK || !c.Tasks[1].Interrupted ||
+	if c := u.change(id); !c.Done || c.Tasks[0].Status() != model.TaskOK || !c.Tasks[1].IsInterrupted() ||
 		!strings.Contains(c.Tasks[1].Error, "check the machine") {
 		t.Errorf("%+v", c)
 	}
@@ -233,7 +233,6 @@ func TestUnresolvedFailuresAreKept(t *testing.T) {
 		var id string
 		u.Do(func(tx *state.Tx) error {
 			c, err := delivery.QueueChange(tx, host, plan.Draft{Tasks: []model.Task{{
-				Status:   model.TaskPending,
 				Type:     "files",
 				Resource: resource,
 				Verb:     "apply",

@@ -248,14 +248,19 @@ func changeView(
 			OrderNum:    t.OrderNum,
 			Description: t.Description,
 			Application: t.Origin.Application,
-			Status:      t.Status,
+			Status:      t.Status(),
 			Error:       t.Error,
-			Interrupted: t.Interrupted,
+			Interrupted: t.IsInterrupted(),
 			Changed:     t.Changed,
 			Output:      t.Output,
+			UndoReport:  t.Remarks.UndoReport,
 		}
 
-		if t.Status != model.TaskPending {
+		if t.Status() == model.TaskError {
+			doc.Tasks[i].Outcome = t.Outcome
+		}
+
+		if t.Status() != model.TaskPending {
 			continue
 		}
 
@@ -426,7 +431,7 @@ func CancelChange(tx *state.Tx, orgID, hostID string, num int) (*model.Change, e
 		return change, state.Put(tx, change)
 	}
 
-	agents.EndPending(change, agents.CanceledPrefix+"it had not started", false)
+	agents.EndPending(change, model.OutcomeCanceled, model.CanceledText)
 	if err := notify.ChangeEnded(tx, change); err != nil {
 		return nil, err
 	}
@@ -524,7 +529,7 @@ func markResolved(tx *state.Tx, hostID string, failed ...string) error {
 		for k := range change.Tasks {
 			task := &change.Tasks[k]
 			resource, action := plan.Subject(task)
-			if _, open := unresolved[[2]string{resource, action}]; task.Status == model.TaskError && !task.Resolved && !open {
+			if _, open := unresolved[[2]string{resource, action}]; task.Status() == model.TaskError && !task.Resolved && !open {
 				task.Resolved = true
 				modified = true
 			}

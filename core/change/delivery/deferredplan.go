@@ -121,7 +121,6 @@ func affectedBy(r state.Reader, p *model.DeferredPlan) []string {
 func failedDraft(d plan.Draft, err error) plan.Draft {
 	t := model.Task{
 		Description: d.Description,
-		Status:      model.TaskPending,
 		Verb:        plan.VerbApply,
 		Fail:        agents.Truncate(err.Error(), agents.MaxError),
 		Type:        d.Tasks[0].Type,

@@ -137,9 +137,8 @@ func DeleteMachine(tx *state.Tx, orgID, hostID string) error {
 	// Passing true marks the order's unfinished tasks as interrupted.
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(hostID)) {
 		order, _ := state.Edit[model.Order](tx, id)
-		if err := agents.CloseOrder(tx, order,
-			"interrupted: the machine was forgotten while the agent had this; whether it took effect is not known",
-			true); err != nil {
+		if err := agents.CloseOrder(tx, order, model.OutcomeInterrupted,
+			"interrupted: the machine was forgotten while the agent had this; whether it took effect is not known"); err != nil {
 			return err
 		}
 	}

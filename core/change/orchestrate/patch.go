@@ -241,7 +241,6 @@ func checkPatchable(tx *state.Tx, h *model.HostRow, reboots bool) error {
 func patchTask(description, resource, verb string, args any) model.Task {
 	return model.Task{
 		Description: description,
-		Status:      model.TaskPending,
 		Type:        patch.ResourceType,
 		Resource:    resource,
 		Verb:        verb,

@@ -43,7 +43,6 @@ func UpgradeAgent(
 		Description: description,
 		Tasks: []model.Task{{
 			Description: description,
-			Status:      model.TaskPending,
 			Type:        "agent",
 			Resource:    "muster-agent",
 			Verb:        "upgrade",

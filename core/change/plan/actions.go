@@ -277,8 +277,8 @@ func (f retryFilter) skips(t *model.Task, isUnfinished bool) bool {
 		return !declared
 	}
 
-	isDone := t.Status == model.TaskOK || f.resolved[doneKey(t)] || f.isSuperseded(t)
-	if isDone || (f.skipInterrupted && t.Interrupted) {
+	isDone := t.Status() == model.TaskOK || f.resolved[doneKey(t)] || f.isSuperseded(t)
+	if isDone || (f.skipInterrupted && t.IsInterrupted()) {
 		return true
 	}
 
@@ -299,9 +299,9 @@ func supersededIn(r state.Reader, old *model.Change) func(*model.Task) bool {
 	return func(t *model.Task) bool {
 		resource, action := Subject(t)
 		last, isFailing := failures[[2]string{resource, action}]
-		onlyApplies := t.Verb == VerbApply && t.Monitor != nil && !t.Once && len(t.Restart) == 0
+		onlyApplies := t.Verb == VerbApply && t.ManagesResource() && !t.Once && len(t.Restart) == 0
 		isTakenOver := !isFailing || (last.Change != old.ID && last.AppID != t.AppID)
-		return isUnresolved && t.Status == model.TaskError && onlyApplies && isTakenOver
+		return isUnresolved && t.Status() == model.TaskError && onlyApplies && isTakenOver
 	}
 }
 
@@ -325,7 +325,7 @@ func listObsolete(old *model.Change, declared map[resourceKey]int) map[resourceK
 	for i := range old.Tasks {
 		t := &old.Tasks[i]
 		if _, ok := declared[sharedKey(t.Type, t.Resource)]; !ok && t.Verb == VerbApply &&
-			t.Monitor != nil && t.Status != model.TaskOK {
+			t.ManagesResource() && t.Status() != model.TaskOK {
 			obsolete[keyOfTask(t)] = t
 		} else if t.Verb == VerbRelease { // an _uninstall handler writes it, and the change then releases it
 			delete(obsolete, keyOfTask(t))
@@ -339,7 +339,6 @@ func listObsolete(old *model.Change, declared map[resourceKey]int) map[resourceK
 func resetTask(t model.Task, num int) model.Task {
 	fresh := t.Planned()
 	fresh.OrderNum = num
-	fresh.Status = model.TaskPending
 	fresh.Resolved = t.Resolved
 	return fresh
 }
@@ -355,7 +354,6 @@ func restartOf(t model.Task, num int) model.Task {
 	return model.Task{
 		OrderNum:    num,
 		Description: "Restart service " + t.Origin.Name,
-		Status:      model.TaskPending,
 		Type:        t.Type,
 		Resource:    t.Resource,
 		Verb:        verbAct,
@@ -418,8 +416,7 @@ func plannerOf(view revision.View, appID string) *planner {
 func replan(
 	r revision.View, host *model.HostRow, task *model.Task, planners map[string]*planner,
 ) ([]byte, []model.Owner, bool) {
-	// Monitor is true for a task that applies a declared resource, which the agent watches afterwards.
-	if task.Verb != VerbApply || task.Monitor == nil || !*task.Monitor {
+	if task.Verb != VerbApply || !task.KeepsResource() {
 		return nil, nil, false
 	}
 

@@ -69,8 +69,8 @@ func AutoRetry(r revision.View, host *model.HostRow, old *model.Change) (Draft, 
 	for i := range rest.Tasks {
 		task := &rest.Tasks[i]
 		planned[doneKey(task)] = *task
-		if task.Status == model.TaskError && !isOpen(task) {
-			task.Status = model.TaskOK
+		if task.Status() == model.TaskError && !isOpen(task) {
+			task.Outcome = model.OutcomeOK
 		}
 	}
 

@@ -156,7 +156,7 @@ func (p *planner) owns(t *model.Task) bool {
 // ownTasks returns the tasks of a change that apply or release resources of the current application.
 func (p *planner) ownTasks(c *model.Change) (out []*model.Task) {
 	for i := range c.Tasks {
-		if t := &c.Tasks[i]; t.Monitor != nil && p.owns(t) {
+		if t := &c.Tasks[i]; t.ManagesResource() && p.owns(t) {
 			out = append(out, t)
 		}
 	}

@@ -28,7 +28,7 @@ func WrittenDiffs(r state.Reader, change *model.Change) map[int]string {
 
 		for _, old := range lookup.WithTasks(r, earlier).Tasks {
 			task, wanted := files[old.Resource]
-			if !wanted || !writesFile(&old) || old.Status == model.TaskError {
+			if !wanted || !writesFile(&old) || old.Status() == model.TaskError {
 				continue
 			}
 
@@ -52,7 +52,7 @@ func WrittenDiffs(r state.Reader, change *model.Change) map[int]string {
 func filesToDiff(r state.Reader, c *model.Change) map[string]model.Task {
 	files := map[string]model.Task{}
 	for _, t := range lookup.WithTasks(r, c).Tasks {
-		mayDiffer := t.Changed || t.Status != model.TaskOK
+		mayDiffer := t.Changed || t.Status() != model.TaskOK
 		if writesFile(&t) && !t.Secret && mayDiffer && len(files) < maxWrittenFiles {
 			files[t.Resource] = t
 		}

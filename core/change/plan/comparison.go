@@ -43,8 +43,8 @@ func lastTasks(r state.Reader, a *model.AppliedRow) map[resourceKey]*model.Task 
 	out := make(map[resourceKey]*model.Task, len(tasks))
 	for i := range tasks {
 		switch t := &tasks[i]; {
-		case t.Monitor == nil || t.Action != "":
-		case *t.Monitor:
+		case !t.ManagesResource() || t.Action != "":
+		case t.KeepsResource():
 			out[keyOfTask(t)] = t
 		default:
 			delete(out, keyOfTask(t))
@@ -352,8 +352,7 @@ func (p *planner) findLeftovers(a *model.AppliedRow) map[resourceKey]*model.Task
 	left := lastTasks(p.r, a)
 	for _, c := range state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)) {
 		for _, t := range lookup.WithTasks(p.r, c).Tasks {
-			// A task with Monitor set to false releases its resource, so the removal is already queued.
-			if t.Monitor != nil && !*t.Monitor {
+			if t.ReleasesResource() { // the removal is already queued
 				delete(left, keyOfTask(&t))
 			}
 		}

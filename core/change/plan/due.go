@@ -32,7 +32,7 @@ func responsibleChanges(r state.Reader, hostID string) []*model.Change {
 
 // isUncertain reports whether nobody knows what the action of a task has done.
 func isUncertain(task model.Task) bool {
-	return task.Interrupted && task.Verb == verbAct && !task.Resolved
+	return task.IsInterrupted() && task.Verb == verbAct && !task.Resolved
 }
 
 // isInstallationDue reports whether an installation has not succeeded, and no change is responsible for finishing it.
@@ -103,7 +103,7 @@ func (p *planner) delivers(due model.DueTrigger) bool {
 // Running it again could do harm.
 func resolvedScripts(r state.Reader, old *model.Change) map[string]bool {
 	// An interrupted action is not recorded as due, and neither is _uninstall.
-	if !old.Failed() || slices.ContainsFunc(old.Tasks, func(task model.Task) bool { return task.Interrupted }) {
+	if !old.Failed() || slices.ContainsFunc(old.Tasks, func(task model.Task) bool { return task.IsInterrupted() }) {
 		return nil
 	}
 
@@ -139,7 +139,7 @@ func DueAfter(due []model.DueTrigger, change *model.Change) []model.DueTrigger {
 	due = slices.Clone(due)
 	for _, id := range slices.SortedFunc(maps.Keys(actions), compareTriggers) {
 		at := slices.IndexFunc(due, func(other model.DueTrigger) bool { return id == triggerID{other.AppID, other.Name} })
-		isUnfinished := slices.ContainsFunc(actions[id], func(task *model.Task) bool { return task.Status != model.TaskOK })
+		isUnfinished := slices.ContainsFunc(actions[id], func(task *model.Task) bool { return task.Status() != model.TaskOK })
 		if at < 0 && isUnfinished {
 			at = len(due)
 			due = append(due, model.DueTrigger{AppID: id.appID, Name: id.name})
@@ -167,7 +167,7 @@ func neededActions(change *model.Change) map[triggerID][]*model.Task {
 		task := &change.Tasks[i]
 
 		// A service that is stopped handles its notification without a change.
-		isHandled := task.Status == model.TaskOK && (task.Changed || task.Type == model.TypeServices)
+		isHandled := task.Status() == model.TaskOK && (task.Changed || task.Type == model.TypeServices)
 		isNeeded := !task.IfNotified || notified[task.Handles] || task.Attempted() || isHandled
 		for _, name := range task.Triggers {
 			// An application that returns to the host must not finish its uninstallation.
@@ -177,9 +177,9 @@ func neededActions(change *model.Change) map[triggerID][]*model.Task {
 		}
 
 		// A handler can occur twice, and its first run then uses up the notification.
-		notified[task.Handles] = notified[task.Handles] && task.Status != model.TaskOK
+		notified[task.Handles] = notified[task.Handles] && task.Status() != model.TaskOK
 		for _, key := range task.Notifies {
-			notified[key] = notified[key] || (task.Changed && !task.Undone)
+			notified[key] = notified[key] || (task.Changed && task.Outcome != model.OutcomeUndone)
 		}
 	}
 
@@ -196,11 +196,11 @@ func recordActions(trigger *model.DueTrigger, change *model.Change, actions []*m
 
 	// Only a user can decide whether an interrupted action must run again, and then retries its change.
 	for _, task := range actions {
-		isDone[targetOf(task).String()] = task.Status == model.TaskOK || task.Interrupted
+		isDone[targetOf(task).String()] = task.Status() == model.TaskOK || task.IsInterrupted()
 	}
 
 	isMissing := func(task model.Task) bool {
-		return task.AppID == trigger.AppID && task.Verb == VerbApply && task.Status != model.TaskOK
+		return task.AppID == trigger.AppID && task.Verb == VerbApply && task.Status() != model.TaskOK
 	}
 
 	isCutShort := change.Canceled || !change.Done || slices.ContainsFunc(change.Tasks, isMissing)

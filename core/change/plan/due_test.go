@@ -8,16 +8,16 @@ import (
 )
 
 func TestSkippedRepetitionOfAHandlerIsDueOnlyAfterAnotherChange(t *testing.T) {
-	file := model.Task{Status: model.TaskOK, Changed: true, Notifies: []string{"reload"}}
+	file := model.Task{Outcome: model.OutcomeOK, Changed: true, Notifies: []string{"reload"}}
 	skipped := model.Task{
-		Status:     model.TaskError,
+		Outcome:    model.OutcomeError,
 		Handles:    "reload",
 		IfNotified: true,
 		Triggers:   []string{"file://conf"},
 	}
 
 	ran := skipped
-	ran.Status = model.TaskOK
+	ran.Outcome = model.OutcomeOK
 	ran.Changed = true
 	for want, tasks := range [][]model.Task{{file, ran, skipped}, {file, ran, file, skipped}} {
 		if due := plan.DueAfter(nil, &model.Change{Tasks: tasks}); len(due) != want {

@@ -216,8 +216,8 @@ func resourcesOfFailedApps(r revision.View, hostID, exceptInstallation string) m
 
 	kept := map[resourceKey]bool{}
 	for _, t := range appliedAndOpenTasks(r, hostID) {
-		if failed[t.AppID] && t.Monitor != nil {
-			kept[sharedKey(t.Type, t.Resource)] = *t.Monitor // false for a release
+		if failed[t.AppID] && t.ManagesResource() {
+			kept[sharedKey(t.Type, t.Resource)] = t.KeepsResource()
 		}
 	}
 

@@ -105,13 +105,13 @@ func recordedFailures(r state.Reader, machine *model.MachineRow) (failures map[[
 
 		change = lookup.WithTasks(r, change)
 		started := slices.ContainsFunc(change.Tasks, func(task model.Task) bool {
-			return task.Status == model.TaskOK || task.Attempted()
+			return task.Status() == model.TaskOK || task.Attempted()
 		})
 		for k := range change.Tasks {
 			task := &change.Tasks[k]
 			resource, action := Subject(task)
 			key := [2]string{resource, action}
-			if task.Status != model.TaskError || task.Resolved || failures[key].Num > change.OrderNum {
+			if task.Status() != model.TaskError || task.Resolved || failures[key].Num > change.OrderNum {
 				continue
 			}
 
@@ -157,7 +157,7 @@ func resolveFailures(left map[[2]string]failure, c *model.Change) {
 
 	done := map[[2]string]string{} // the verb of each task that has succeeded, by its subject
 	for k := range c.Tasks {
-		if t := &c.Tasks[k]; t.Status == model.TaskOK {
+		if t := &c.Tasks[k]; t.Status() == model.TaskOK {
 			what, part := Subject(t)
 			done[[2]string{what, part}] = t.Verb
 		}

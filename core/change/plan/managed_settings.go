@@ -49,11 +49,9 @@ func checkEmptyLists(
 	for _, change := range changes {
 		tasks := lookup.WithTasks(r, change).Tasks
 		for i := range tasks {
-			// Monitor is true for a task that applies a resource, false for one that removes it, and nil for other
-			// tasks.
 			switch task := &tasks[i]; {
-			case task.Monitor == nil || task.Action != "" || (change.Done && task.Status != model.TaskOK):
-			case *task.Monitor:
+			case !task.ManagesResource() || task.Action != "" || (change.Done && task.Status() != model.TaskOK):
+			case task.KeepsResource():
 				onMachine[keyOfTask(task)] = task
 			case !change.Done:
 				delete(onMachine, keyOfTask(task))

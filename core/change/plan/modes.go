@@ -15,7 +15,6 @@ func EmptyDraft(description string) Draft {
 		Description: description,
 		Tasks: []model.Task{{
 			Description: description,
-			Status:      model.TaskPending,
 			Type:        "agent",
 			Resource:    "mode",
 			Verb:        verbForget,

@@ -16,7 +16,6 @@ func WithRun(tasks []model.Task, i int) []model.Task {
 	stored := tasks[i]
 	tasks = slices.Insert(slices.Clone(tasks), i+1, model.Task{
 		Description: "Run " + stored.Label(),
-		Status:      model.TaskPending,
 		Type:        stored.Type,
 		Resource:    stored.Resource,
 		Verb:        verbAct,
@@ -50,7 +49,7 @@ func HasFailedRun(tasks []model.Task, i int) bool {
 	}
 
 	next := &tasks[i+1]
-	return next.Once && next.Verb == verbAct && next.Status == model.TaskError
+	return next.Once && next.Verb == verbAct && next.Status() == model.TaskError
 }
 
 // HasInstalled reports whether a host's machine has finished installing some applications.

@@ -299,7 +299,6 @@ type resourceKey struct{ resourceType, resource string }
 func (p *planner) task(r model.ResourceRef, verb, description string) model.Task {
 	return model.Task{
 		Description: description,
-		Status:      model.TaskPending,
 		Type:        r.Type,
 		Resource:    r.Key,
 		Verb:        verb,

@@ -418,15 +418,15 @@ func TestRetry(t *testing.T) {
 	w.Do(func(tx *state.Tx) error { // file b could not be written, all behind it is skipped; file a was changed
 		e, _ := agents.EditChange(tx, c.ID)
 		for i := range e.Tasks {
-			e.Tasks[i].Status = model.TaskOK
+			e.Tasks[i].Outcome = model.OutcomeOK
 			if i >= 5 {
-				e.Tasks[i].Status = model.TaskError
+				e.Tasks[i].Outcome = model.OutcomeError
 				e.Tasks[i].Error = "skipped"
 			}
 		}
 
 		e.Tasks[4].Changed = true
-		e.Tasks[9].Interrupted = true
+		e.Tasks[9].Outcome = model.OutcomeInterrupted
 		e.Done = true
 		return agents.PutChange(tx, e)
 	})
@@ -534,7 +534,7 @@ func TestRepeatedRetriesRestartAServiceOnce(t *testing.T) {
 	host, _ := state.Get[model.HostRow](view, w.HostID)
 	service := model.Task{Type: model.TypeServices, Resource: "httpd", Verb: "apply", Restart: []int{0}}
 	restart := model.Task{Type: model.TypeServices, Resource: "httpd", Verb: "act", Action: "restart"}
-	failed := &model.Change{Tasks: []model.Task{{Status: model.TaskOK, Changed: true}, service, restart}}
+	failed := &model.Change{Tasks: []model.Task{{Outcome: model.OutcomeOK, Changed: true}, service, restart}}
 	if tasks := plan.Retry(view, host, failed, false).Tasks; len(tasks) != 2 {
 		t.Errorf("got %+v, want the service and one restart", tasks)
 	}

@@ -73,17 +73,17 @@ func TestRetryOmitsTheHandlerOfAFinishedUninstallation(t *testing.T) {
 }
 
 // finishWithChanges ends the host's open change. Its last task has a status, and all that succeed change the machine.
-func (w adapting) finishWithChanges(last model.TaskStatus) {
+func (w adapting) finishWithChanges(last model.TaskOutcome) {
 	w.T.Helper()
 	id := w.Change(w.HostID).ID
 	w.Do(func(tx *state.Tx) error {
 		change, _ := agents.EditChange(tx, id)
 		for i := range change.Tasks {
-			change.Tasks[i].Status = model.TaskOK
+			change.Tasks[i].Outcome = model.OutcomeOK
 			change.Tasks[i].Changed = true
 		}
 
-		change.Tasks[len(change.Tasks)-1].Status = last
+		change.Tasks[len(change.Tasks)-1].Outcome = last
 		change.Tasks[len(change.Tasks)-1].Changed = last == model.TaskOK
 		change.Done = true
 		return agents.PutChange(tx, change)
@@ -98,7 +98,7 @@ func TestFailedHandlerIsSettledByAChangeThatRunsItInPassing(t *testing.T) {
 		{Application: "shop", Type: model.TypeFiles, Name: "main"},
 	} {
 		w := newAdapting(t, motd, reloadingShop)
-		w.finishWithChanges(model.TaskError)
+		w.finishWithChanges(model.OutcomeError)
 		w.hasStatus("its handlers for file://old have not succeeded")
 		if row, _ := state.Get[model.NotAppliedRow](w.DB.Local(), w.HostID); row.Message != "not applied: application shop" {
 			t.Errorf("the summary of two due triggers is %q", row.Message)
@@ -109,7 +109,7 @@ func TestFailedHandlerIsSettledByAChangeThatRunsItInPassing(t *testing.T) {
 			return coretest.Err(orchestrate.ApplyResources(tx, host, []model.Origin{reapplied}))
 		})
 
-		w.finishWithChanges(model.TaskOK)
+		w.finishWithChanges(model.OutcomeOK)
 		w.Expect(coretest.InSync)
 	}
 }

@@ -68,7 +68,7 @@ func teardownProgressOf(view revision.View) teardownProgress {
 		}
 
 		for _, task := range lookup.WithTasks(view, change).Tasks {
-			if task.Verb == VerbRelease && task.Status == model.TaskOK {
+			if task.Verb == VerbRelease && task.Status() == model.TaskOK {
 				progress.started[task.AppID] = true
 			}
 		}

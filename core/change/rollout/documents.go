@@ -16,7 +16,6 @@ import (
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // allSkipped is the reason shown for a run that counts as failed although none of its hosts failed.
@@ -567,12 +566,12 @@ func (v Viewer) effects(row *model.RolloutHostRow) *model.HostEffects {
 
 // effectOf describes what a task has done. A release may have had to keep its resource, and its output then says why.
 func effectOf(task *model.Task) string {
-	if task.Type == model.TypeServices && task.Output == resourcetype.Restarted {
+	if task.Type == model.TypeServices && task.Remarks.Restarted {
 		return "Restart " + task.Label()
 	}
 
-	if reason, stays := strings.CutPrefix(task.Output, "stays: "); stays && task.Verb == plan.VerbRelease {
-		return fmt.Sprintf("Keep %s (%.300s)", task.Label(), reason)
+	if task.Verb == plan.VerbRelease && task.Remarks.Kept {
+		return fmt.Sprintf("Keep %s (%.300s)", task.Label(), strings.TrimPrefix(task.Output, "stays: "))
 	}
 
 	return task.Description

@@ -11,7 +11,6 @@ import (
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // offer reports that a host has a security update of tls, another update, and a held one.
@@ -192,7 +191,7 @@ func TestResultSaysIfTheServicesWereNotChecked(t *testing.T) {
 	id := s.Act(waves{}, `"action": "reboot"`)
 	s.Lead()
 	s.Reply("h00", s.Order(s.IDs["h00"], "reboot").ID,
-		agents.StepOutcome{OK: true, Changed: true}, agents.StepOutcome{Step: 1, OK: true, Output: patch.ServicesUnchecked})
+		agents.StepOutcome{OK: true, Changed: true}, agents.StepOutcome{Step: 1, OK: true, Remarks: model.Remarks{ServicesUnchecked: true}})
 	s.Settle()
 	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(id), ""), `"servicesUnchecked":true`)
 }
@@ -202,7 +201,7 @@ func TestResultSaysIfAHostStillNeedsARebootAfterOne(t *testing.T) {
 	s := coretest.NewSite(t, 1)
 	id := s.Act(waves{}, `"action": "reboot"`)
 	s.Lead()
-	rebooted := agents.StepOutcome{OK: true, Changed: true, Output: "rebooted\n" + patch.RebootPending + "a new kernel"}
+	rebooted := agents.StepOutcome{OK: true, Changed: true, Remarks: model.Remarks{RebootPending: true}}
 	s.Reply("h00", s.Order(s.IDs["h00"], "reboot").ID, rebooted, agents.StepOutcome{Step: 1, OK: true})
 	s.Settle()
 	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(id), ""), `"reboot":"pending"`)

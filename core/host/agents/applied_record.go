@@ -133,8 +133,8 @@ func finishesInstallation(c *model.Change, appID string) bool {
 	}
 
 	return !slices.ContainsFunc(c.Tasks, func(task model.Task) bool {
-		isUncertain := task.Interrupted && task.Monitor == nil && !task.Once
-		return task.AppID == appID && task.Status != model.TaskOK && !isUncertain
+		isUncertain := task.IsInterrupted() && !task.ManagesResource() && !task.Once
+		return task.AppID == appID && task.Status() != model.TaskOK && !isUncertain
 	})
 }
 
@@ -167,11 +167,10 @@ func addCatalog(tx *state.Tx, applied *model.AppliedRow, catalog model.Catalog, 
 	hasResources := false
 	succeeded := true
 
-	// Monitor is nil for an action. It is true if the task applies a resource, and false if it releases one.
 	for i := range tasks {
 		t := &tasks[i]
-		hasResources = hasResources || t.Monitor != nil
-		succeeded = succeeded && t.Status == model.TaskOK
+		hasResources = hasResources || t.ManagesResource()
+		succeeded = succeeded && t.Status() == model.TaskOK
 	}
 
 	// Later catalogs take precedence, so move a catalog that is already listed to the end.
@@ -186,13 +185,13 @@ func addCatalog(tx *state.Tx, applied *model.AppliedRow, catalog model.Catalog, 
 		// Restart refers to other tasks by position, which would be wrong in the shorter list.
 		t.Restart = nil
 		switch {
-		case t.Monitor == nil:
+		case !t.ManagesResource():
 		case plan.HasFailedRun(tasks, i): // the failure must outlive the change, which can be deleted
 			t.Fail = "its run has not succeeded"
 			reached = append(reached, t)
-		case t.Status == model.TaskOK:
+		case t.Status() == model.TaskOK:
 			reached = append(reached, t)
-		case t.Attempted() && *t.Monitor: // the resource may be in neither its old nor its desired state
+		case t.Attempted() && t.KeepsResource(): // the resource may be in neither its old nor its desired state
 			t.Fail = "its last change failed"
 			reached = append(reached, t)
 		}

@@ -120,13 +120,12 @@ func putCatalogs(tx *state.Tx, orgID string, all []model.Task) ([]model.Catalog,
 	return out, nil
 }
 
-// EndPending ends the pending tasks of a change with an error, and the change with them.
-func EndPending(c *model.Change, text string, interrupted bool) {
+// EndPending ends the pending tasks of a change with an outcome and an error, and the change with them.
+func EndPending(c *model.Change, outcome model.TaskOutcome, text string) {
 	for i := range c.Tasks {
-		if t := &c.Tasks[i]; t.Status == model.TaskPending {
-			t.Status = model.TaskError
+		if t := &c.Tasks[i]; t.Status() == model.TaskPending {
+			t.Outcome = outcome
 			t.Error = text
-			t.Interrupted = interrupted
 		}
 	}
 

@@ -116,7 +116,6 @@ func (f *flight) draftOn(h string) {
 		for i := range 1 + f.rnd.IntN(3) {
 			d.Tasks = append(d.Tasks, model.Task{
 				OrderNum: i,
-				Status:   model.TaskPending,
 				Type:     "files",
 				Resource: "/x",
 				Verb:     "apply",
@@ -137,7 +136,7 @@ func (f *flight) answer(o *model.Order) {
 
 	c = lookup.WithTasks(f.DB.Local(), c)
 	for _, i := range f.rnd.Perm(len(c.Tasks)) {
-		if c.Tasks[i].Status != model.TaskPending {
+		if c.Tasks[i].Status() != model.TaskPending {
 			continue
 		}
 
@@ -194,19 +193,19 @@ func (f *flight) checkChange(c *model.Change) {
 	pending := false
 	for i := range c.Tasks {
 		task := &c.Tasks[i]
-		pending = pending || task.Status == model.TaskPending
-		if (task.Status == model.TaskError) != (task.Error != "") {
-			f.T.Fatalf("task %d of change %s is %s with the text %q", i, c.ID, task.Status, task.Error)
+		pending = pending || task.Status() == model.TaskPending
+		if (task.Status() == model.TaskError) != (task.Error != "") {
+			f.T.Fatalf("task %d of change %s is %s with the text %q", i, c.ID, task.Status(), task.Error)
 		}
 
 		// An expiry may be corrected by what happened; nothing else that was reported changes.
 		key := fmt.Sprint(c.ID, "/", i)
-		now := string(task.Status) + task.Error
+		now := string(task.Status()) + task.Error
 		if old, ok := f.ended[key]; ok && old != now {
 			f.T.Fatalf("task %s was %q and is %q", key, old, now)
 		}
 
-		if task.Status != model.TaskPending && (len(task.Error) < 8 || task.Error[:8] != "expired:") {
+		if task.Status() != model.TaskPending && (len(task.Error) < 8 || task.Error[:8] != "expired:") {
 			f.ended[key] = now
 		}
 	}

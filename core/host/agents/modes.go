@@ -57,7 +57,9 @@ func isObservedHost(r state.Reader, hostID string) bool {
 // recordSwitch updates a host's mode after its agent has reported on a change.
 func recordSwitch(tx *state.Tx, c *model.Change) error {
 	// Any order starts observe mode. An agent ends it only after the guards, right before the first other task.
-	hasStarted := func(t model.Task) bool { return !t.Guard && (t.Status == model.TaskOK || t.Undone || t.Interrupted) }
+	hasStarted := func(t model.Task) bool {
+		return !t.Guard && (t.Outcome == model.OutcomeOK || t.Outcome == model.OutcomeUndone || t.IsInterrupted())
+	}
 	if c.Switch == "" || (c.Switch == model.ModeManaged && !slices.ContainsFunc(c.Tasks, hasStarted)) {
 		return nil
 	}

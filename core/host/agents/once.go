@@ -233,8 +233,8 @@ func recordOnce(tx *state.Tx, c *model.Change) error {
 	return endClaims(tx, c, func(run *model.Task) (ends, hasRun bool) {
 		// All tasks of a risky change count as undone, also the ones that it never got to.
 		isReached := c.FailedDownload == nil || run.OrderNum < *c.FailedDownload
-		isUncertain := run.Interrupted || (run.Undone && isReached) || strings.HasPrefix(run.Error, ExpiredPrefix)
-		return !isUncertain, run.Status == model.TaskOK
+		isUncertain := run.IsInterrupted() || (run.Outcome == model.OutcomeUndone && isReached) || run.HasExpired()
+		return !isUncertain, run.Status() == model.TaskOK
 	})
 }
 

@@ -132,9 +132,9 @@ func ExpireOrder(tx *state.Tx, id string) (bool, error) {
 		return false, nil
 	}
 
-	reason := ExpiredPrefix + "the agent did not answer before " + expiry.UTC().Format(time.RFC3339) +
+	reason := "expired: the agent did not answer before " + expiry.UTC().Format(time.RFC3339) +
 		"; retry the change once the machine is reachable"
-	return true, CloseOrder(tx, o, reason, false)
+	return true, CloseOrder(tx, o, model.OutcomeExpired, reason)
 }
 
 // RefuseOrder closes an order that cannot be sent, for instance because it is too large: its tasks fail with the
@@ -145,11 +145,11 @@ func RefuseOrder(tx *state.Tx, id, reason string) (bool, error) {
 		return false, nil
 	}
 
-	return true, CloseOrder(tx, o, reason, false)
+	return true, CloseOrder(tx, o, model.OutcomeError, reason)
 }
 
-// CloseOrder closes an order, and ends the pending tasks of its change with an error.
-func CloseOrder(tx *state.Tx, o *model.Order, text string, interrupted bool) error {
+// CloseOrder closes an order, and ends the pending tasks of its change with an outcome and an error.
+func CloseOrder(tx *state.Tx, o *model.Order, outcome model.TaskOutcome, text string) error {
 	o.Done = true
 	if err := state.Put(tx, o); err != nil {
 		return err
@@ -160,7 +160,7 @@ func CloseOrder(tx *state.Tx, o *model.Order, text string, interrupted bool) err
 		return nil
 	}
 
-	EndPending(c, text, interrupted)
+	EndPending(c, outcome, text)
 	if err := notify.ChangeEnded(tx, c); err != nil {
 		return err
 	}

@@ -37,8 +37,8 @@ func TestOrdersOneAtATimeInOrder(t *testing.T) {
 	}
 
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 1, OK: true, Changed: true})
-	if c := w.Row(first); c.Done || c.Tasks[1].Status != model.TaskOK ||
-		!c.Tasks[1].Changed || c.Tasks[0].Status != model.TaskPending {
+	if c := w.Row(first); c.Done || c.Tasks[1].Status() != model.TaskOK ||
+		!c.Tasks[1].Changed || c.Tasks[0].Status() != model.TaskPending {
 		t.Errorf("after the second step's reply: %+v", c)
 	}
 
@@ -102,8 +102,40 @@ func TestOutcomesAlwaysHaveAText(t *testing.T) {
 		}
 	}
 
-	if !row.Tasks[0].Interrupted || row.Tasks[1].Interrupted {
+	if !row.Tasks[0].IsInterrupted() || row.Tasks[1].IsInterrupted() {
 		t.Error("which task was interrupted is not kept")
+	}
+}
+
+// A program on the machine decides what an error says, so the text must not decide what happens to the task.
+func TestAgentsErrorCannotPassForAnotherOutcome(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{
+		"expired: the certificate", "canceled: by the script", model.SkippedText, model.UndoneText, "undone: task 1 failed",
+	} {
+		t.Run(text, func(t *testing.T) {
+			w := coretest.New(t)
+			h := w.Enroll("a1", "h1")
+			c := w.Draft(h, 2)
+			w.Order(h, "O1")
+			w.Reply("a1", "O1", agents.StepOutcome{Error: text}, agents.StepOutcome{Step: 1, Skipped: true})
+
+			row := w.Row(c)
+			failed := &row.Tasks[0]
+			if failed.Error != text || failed.Outcome != model.OutcomeError || !failed.IsCause() {
+				t.Errorf("the failed task is %+v", failed)
+			}
+
+			if got := row.Tasks[1].Outcome; got != model.OutcomeSkipped {
+				t.Errorf("the next task is %s, want skipped", got)
+			}
+
+			if !agents.ResultRecorded(w.DB.Local(), "a1", "O1") {
+				t.Error("the server still waits for a result")
+			}
+
+			w.WritesNothing("a second result", func() { w.Reply("a1", "O1", agents.StepOutcome{OK: true}) })
+		})
 	}
 }
 
@@ -141,8 +173,8 @@ func TestLongOutputsAreTruncated(t *testing.T) {
 			}
 
 			for i := range row.Tasks {
-				if row.Tasks[i].Error == "" || row.Tasks[i].Status != model.TaskError {
-					t.Fatalf("task %d: %s %q", i, row.Tasks[i].Status, row.Tasks[i].Error)
+				if row.Tasks[i].Error == "" || row.Tasks[i].Status() != model.TaskError {
+					t.Fatalf("task %d: %s %q", i, row.Tasks[i].Status(), row.Tasks[i].Error)
 				}
 			}
 		})
@@ -162,7 +194,6 @@ func TestChangeWithThousandsOfTasks(t *testing.T) {
 			d.Tasks = append(d.Tasks, model.Task{
 				OrderNum:    i,
 				Description: "step",
-				Status:      model.TaskPending,
 				Type:        "files",
 				Resource:    fmt.Sprint("/x", i),
 				Verb:        "apply",
@@ -183,7 +214,7 @@ func TestChangeWithThousandsOfTasks(t *testing.T) {
 	w.Reply("a1", "O1", outs...)
 	w.Do(func(tx *state.Tx) error {
 		o, _ := state.Edit[model.Order](tx, "O1")
-		return agents.CloseOrder(tx, o, "expired: it took too long", false)
+		return agents.CloseOrder(tx, o, model.OutcomeExpired, "expired: it took too long")
 	})
 
 	row := w.Row(c)
@@ -191,7 +222,7 @@ func TestChangeWithThousandsOfTasks(t *testing.T) {
 		t.Errorf("the row has %d bytes and %d catalogs", size, len(row.Catalogs))
 	}
 
-	if row.Tasks[0].Error != "no such directory" || row.Tasks[1].Status != model.TaskOK ||
+	if row.Tasks[0].Error != "no such directory" || row.Tasks[1].Status() != model.TaskOK ||
 		row.Tasks[n-1].Error != "expired: it took too long" || row.Tasks[n-1].Resource != "/x9999" {
 		t.Errorf("%+v %+v %+v", row.Tasks[0], row.Tasks[1], row.Tasks[n-1])
 	}
@@ -233,7 +264,7 @@ func TestExpiredOrders(t *testing.T) {
 
 	// The agent carried it out after all: the result replaces the expiry.
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 0, OK: true, Changed: true})
-	if row := w.Row(c); row.Tasks[0].Status != model.TaskOK || row.Tasks[0].Error != "" || !row.Done {
+	if row := w.Row(c); row.Tasks[0].Status() != model.TaskOK || row.Tasks[0].Error != "" || !row.Done {
 		t.Errorf("the late reply: %+v", row.Tasks[0])
 	}
 
@@ -289,7 +320,7 @@ func TestDeletedInstanceInterruptsItsChange(t *testing.T) {
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 0, OK: true})
 	w.Do(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, w.Org, h) })
 	row := w.Row(out)
-	if !row.Done || row.Tasks[0].Status != model.TaskOK || !row.Tasks[1].Interrupted ||
+	if !row.Done || row.Tasks[0].Status() != model.TaskOK || !row.Tasks[1].IsInterrupted() ||
 		!strings.HasPrefix(row.Tasks[1].Error, "interrupted: ") {
 		t.Errorf("the change that was out: %+v", row)
 	}

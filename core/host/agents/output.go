@@ -37,28 +37,26 @@ func VisibleTasks(c *model.Change, see resolve.See) []model.Task {
 	for i := range out {
 		t := &out[i]
 		t.Changed = false
-		t.Undone = t.Undone && !secretFailed
+		t.Remarks = model.Remarks{UndoReport: t.Remarks.UndoReport && !secretFailed}
 		switch {
 		case secretFailed && !c.Done:
-			t.Status = model.TaskPending
+			t.Outcome = model.OutcomePending
 			t.Error = ""
 			t.Output = ""
-			t.Interrupted = false
 		case secretFailed:
-			t.Status = model.TaskError
+			t.Outcome = model.OutcomeError
 			t.Error = HiddenError
 			t.Output = ""
-			t.Interrupted = false
 		// The task has no text from the machine, so there is nothing to hide.
 		case !t.Reported:
-		case t.Undone:
+		case t.Outcome == model.OutcomeUndone:
 			t.Error = "undone by the agent; " + HiddenOutput
 			t.Output = ""
-		case t.Status == model.TaskError && t.Fail != "":
+		case t.Status() == model.TaskError && t.Fail != "":
 			// The error comes from the planner, not the machine, and does not depend on a secret.
 			t.Error = t.Fail
 			t.Output = ""
-		case t.Status == model.TaskError:
+		case t.Status() == model.TaskError:
 			t.Error = HiddenError
 			t.Output = ""
 		case t.Output != "":

@@ -74,7 +74,7 @@ func TestSecretsAreMaskedInOutput(t *testing.T) {
 				HostID:   h,
 				OrderNum: 99,
 				Order:    "o",
-				Tasks:    []model.Task{{Status: model.TaskPending}, {OrderNum: 1, Status: model.TaskPending}},
+				Tasks:    []model.Task{{}, {OrderNum: 1}},
 			})
 		})
 

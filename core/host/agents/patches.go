@@ -22,9 +22,9 @@ func PatchResult(tasks []model.Task) (packages []model.PackageChange, reboot mod
 			reboot = cmp.Or(rebootOutcome(t), reboot)
 		case patch.VerbUpgrade:
 			addUpgrades(versions, t)
-			if strings.Contains(t.Output, patch.RebootPending) {
+			if t.Remarks.RebootPending {
 				reboot = model.RebootPending
-			} else if t.Status == model.TaskOK {
+			} else if t.Status() == model.TaskOK {
 				reboot = model.RebootNotNeeded
 			}
 		}
@@ -61,8 +61,10 @@ func UnfixedReason(tasks []model.Task) string {
 			return ""
 		}
 
-		_, found, _ := strings.Cut(t.Output, patch.NotFixed)
-		if reason := cmp.Or(args.Fix.Obstacle, strings.Join(strings.Fields(found), " ")); reason != "" {
+		if args.Fix.Obstacle != "" || t.Remarks.Unfixed {
+			_, found, _ := strings.Cut(t.Output, "\n") // the first line is about the services
+			found = strings.TrimPrefix(found, patch.NotFixed)
+			reason := cmp.Or(args.Fix.Obstacle, strings.Join(strings.Fields(found), " "))
 			return fmt.Sprintf("%s%.200s", patch.NotFixed, reason)
 		}
 
@@ -75,7 +77,7 @@ func UnfixedReason(tasks []model.Task) string {
 // HasUncheckedServices reports whether the agent could not check the services after a patch or reboot among tasks.
 func HasUncheckedServices(tasks []model.Task) bool {
 	return slices.ContainsFunc(tasks, func(t model.Task) bool {
-		return t.Verb == patch.VerbVerify && strings.Contains(t.Output, patch.ServicesUnchecked)
+		return t.Verb == patch.VerbVerify && t.Remarks.ServicesUnchecked
 	})
 }
 
@@ -83,7 +85,7 @@ func HasUncheckedServices(tasks []model.Task) bool {
 // as planned, so the plan of a successful task fills the gaps.
 func addUpgrades(versions map[string]patch.Upgrade, t *model.Task) {
 	var planned []patch.Upgrade
-	if t.Status == model.TaskOK {
+	if t.Status() == model.TaskOK {
 		planned, _ = patch.ParseUpgrades(t.Args) // the agent has accepted them
 	}
 
@@ -95,13 +97,13 @@ func addUpgrades(versions map[string]patch.Upgrade, t *model.Task) {
 // rebootOutcome returns the outcome of a reboot task, or "" if the task has not ended or was skipped.
 func rebootOutcome(t *model.Task) model.RebootOutcome {
 	switch {
-	case t.Status == model.TaskOK && strings.Contains(t.Output, patch.RebootPending):
+	case t.Status() == model.TaskOK && t.Remarks.RebootPending:
 		return model.RebootPending
-	case t.Status == model.TaskOK && t.Changed:
+	case t.Status() == model.TaskOK && t.Changed:
 		return model.RebootDone
-	case t.Status == model.TaskOK:
+	case t.Status() == model.TaskOK:
 		return model.RebootNotNeeded
-	case t.Status == model.TaskError && (t.Reported || strings.HasPrefix(t.Error, ExpiredPrefix)):
+	case t.Status() == model.TaskError && (t.Reported || t.HasExpired()):
 		return model.RebootFailed
 	}
 

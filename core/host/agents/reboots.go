@@ -46,8 +46,8 @@ func ExpireReboot(tx *state.Tx, id string) error {
 	}
 
 	_, timeout := rebootDeadline(tx, o)
-	return CloseOrder(tx, o, fmt.Sprintf("%sthe machine was not back from its reboot within %s: look at its console",
-		ExpiredPrefix, timeout), false)
+	return CloseOrder(tx, o, model.OutcomeExpired,
+		fmt.Sprintf("expired: the machine was not back from its reboot within %s: look at its console", timeout))
 }
 
 // AwaitsRestart reports whether a host's agent has run before, but has not restarted and reconnected after the

@@ -1,6 +1,7 @@
 package agents
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 	"strings"
@@ -26,6 +27,7 @@ type StepOutcome struct {
 	Ended       int64
 
 	DownloadFailed bool
+	Remarks        model.Remarks
 }
 
 // RecordResult records the step results that an agent reported for an order. The change and the order are done when
@@ -45,7 +47,7 @@ func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) err
 	}
 
 	updated := recordSteps(tx, c, outs)
-	c.Done = !slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status == model.TaskPending })
+	c.Done = !slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status() == model.TaskPending })
 	if !updated {
 		return finishOrder(tx, o, c.Done)
 	}
@@ -97,7 +99,7 @@ func recordSteps(tx *state.Tx, c *model.Change, outs []StepOutcome) (updated boo
 			c.Times = append(slices.Clip(c.Times), model.TaskTime{Task: out.Step, Started: out.Started, Ended: out.Ended})
 		}
 
-		if t.Status == model.TaskOK && t.Monitor != nil && !*t.Monitor {
+		if t.Status() == model.TaskOK && t.ReleasesResource() {
 			unwatched = append(unwatched, t)
 		}
 	}
@@ -109,12 +111,9 @@ func recordSteps(tx *state.Tx, c *model.Change, outs []StepOutcome) (updated boo
 // maxTimes is the number of a change's tasks for which times are stored.
 const maxTimes = 64
 
-// ExpiredPrefix begins the error of a task whose order expired.
-const ExpiredPrefix = "expired: "
-
 // awaitsResult reports whether the agent's result of a task would be recorded.
 func awaitsResult(t *model.Task) bool {
-	return t.Status == model.TaskPending || (t.Status == model.TaskError && strings.HasPrefix(t.Error, ExpiredPrefix))
+	return t.Outcome == model.OutcomePending || t.HasExpired()
 }
 
 // ResultRecorded reports whether RecordResult has recorded the final result of an order, so that a repetition needs no
@@ -126,9 +125,7 @@ func ResultRecorded(r state.Reader, agentID, orderID string) bool {
 	}
 
 	c, ok := state.Get[model.Change](r, o.ChangeID)
-	return !ok || !slices.ContainsFunc(c.Results, func(r model.TaskResult) bool {
-		return strings.HasPrefix(r.Error, ExpiredPrefix)
-	})
+	return !ok || !c.HasExpiredTasks()
 }
 
 // recordTask copies an agent's result into task t of change c, and reports whether the result was new. A task keeps its
@@ -141,48 +138,47 @@ func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 
 	t.Changed = out.Changed
 	t.Output = out.Output
-	t.Interrupted = out.Interrupted
+	t.Remarks = out.Remarks
 	t.Error = model.ResourceRef{Type: t.Origin.Type, Key: t.Resource, Name: t.Origin.Name}.WithLabel(out.Error)
 
 	// Reported means that the text comes from the machine, so it may contain secrets.
 	t.Reported = !out.Skipped && out.Output+out.Error != ""
 	if out.OK {
-		t.Status = model.TaskOK
+		t.Outcome = model.OutcomeOK
 		t.Error = ""
 		return true
 	}
 
-	t.Status = model.TaskError
-	t.Undone = out.Undone
+	t.Outcome = failedOutcome(c, t, out)
+	t.Error = cmp.Or(t.Error, t.Outcome.DefaultError())
 	if out.DownloadFailed && t.Verb == plan.VerbApply {
 		c.FailedDownload = new(out.Step)
-	}
-
-	switch {
-	case t.Error != "":
-	case out.Undone:
-		t.Error = model.UndoneText
-	case out.Interrupted:
-		t.Error = model.InterruptedText
-	// Blame the cancellation only if no earlier failure explains why the task was skipped.
-	case out.Skipped && c.Canceled && !endsInFailure(c.Tasks[:t.OrderNum]):
-		t.Error = CanceledPrefix + "it had not started"
-	case out.Skipped:
-		t.Error = model.SkippedText
-	default:
-		t.Error = model.FailedText
 	}
 
 	return true
 }
 
-// CanceledPrefix begins the error of a task whose change was canceled.
-const CanceledPrefix = "canceled: "
+// failedOutcome returns the outcome of task t of change c, which has not succeeded on the machine.
+func failedOutcome(c *model.Change, t *model.Task, out StepOutcome) model.TaskOutcome {
+	switch {
+	case out.Undone:
+		return model.OutcomeUndone
+	case out.Interrupted:
+		return model.OutcomeInterrupted
+	// Blame the cancellation only if no earlier failure explains why the task was skipped.
+	case out.Skipped && c.Canceled && !endsInFailure(c.Tasks[:t.OrderNum]):
+		return model.OutcomeCanceled
+	case out.Skipped:
+		return model.OutcomeSkipped
+	}
+
+	return model.OutcomeError
+}
 
 // endsInFailure reports whether the last of the tasks failed or was skipped, and not because of a cancellation.
 func endsInFailure(tasks []model.Task) bool {
 	last := len(tasks) - 1
-	return last >= 0 && tasks[last].Status == model.TaskError && !strings.HasPrefix(tasks[last].Error, CanceledPrefix)
+	return last >= 0 && tasks[last].Status() == model.TaskError && tasks[last].Outcome != model.OutcomeCanceled
 }
 
 // deleteUnwatched deletes the drift records and waivers of resources that the agent no longer watches, because no

@@ -191,7 +191,7 @@ func discardUnreceivedOrder(tx *state.Tx, a *model.Agent, s SyncState, complete 
 		o, _ := state.Edit[model.Order](tx, id)
 		again := slices.ContainsFunc(s.Orders, func(h HeldOrder) bool { return h.ChangeID != "" && h.ChangeID == o.ChangeID })
 		if !complete && !again {
-			return true, CloseOrder(tx, o, unknownOutcome, true)
+			return true, CloseOrder(tx, o, model.OutcomeInterrupted, unknownOutcome)
 		}
 
 		state.Delete[model.Order](tx, id)
@@ -279,7 +279,7 @@ func changeOfLostOrder(tx *state.Tx, agent *model.Agent, knownUpTo uint64, held 
 
 	// The change was planned again between the snapshot and its order, so the results belong to tasks that are lost.
 	// It isn't sent again either, because the machine may have run any of its commands.
-	EndPending(c, replannedOutcome, true)
+	EndPending(c, model.OutcomeInterrupted, replannedOutcome)
 	if err := PutChange(tx, c); err != nil {
 		return nil, err
 	}
@@ -302,9 +302,9 @@ func applySteps(tx *state.Tx, o *model.Order, c *model.Change, held HeldOrder, u
 		}
 	}
 
-	open := slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status == model.TaskPending })
+	open := slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status() == model.TaskPending })
 	if open && held.Done {
-		EndPending(c, unknownOutcome, true)
+		EndPending(c, model.OutcomeInterrupted, unknownOutcome)
 		open = false
 		updated = true
 	}
@@ -374,7 +374,6 @@ func restoredChange(tx *state.Tx, a *model.Agent, held HeldOrder) (*model.Change
 		c.Tasks = append(c.Tasks, model.Task{
 			OrderNum:    i,
 			Description: fmt.Sprintf("Step %d", i),
-			Status:      model.TaskPending,
 			Fail:        "the content of this step was lost in the restore: reapply the host",
 		})
 	}
@@ -395,7 +394,7 @@ func interruptLostChange(tx *state.Tx, a *model.Agent) (did bool, err error) {
 		}
 
 		c, _ := EditChange(tx, open.ID)
-		EndPending(c, unknownOutcome, true)
+		EndPending(c, model.OutcomeInterrupted, unknownOutcome)
 		return true, PutChange(tx, c)
 	}
 

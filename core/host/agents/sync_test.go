@@ -47,7 +47,7 @@ func (r *restoredWorld) queue() *model.Change {
 	r.Do(func(tx *state.Tx) error {
 		var err error
 		c, err = delivery.QueueChange(tx, r.hostID,
-			plan.Draft{Tasks: []model.Task{{Description: "x", Status: model.TaskPending}}})
+			plan.Draft{Tasks: []model.Task{{Description: "x"}}})
 		return err
 	})
 
@@ -181,7 +181,7 @@ func TestSyncStateWithoutOldOrdersInterruptsThem(t *testing.T) {
 
 			for _, c := range []*model.Change{out, waiting} {
 				c = r.change(c.ID)
-				if !c.Done || !c.Tasks[0].Interrupted || c.Tasks[0].Status != model.TaskError {
+				if !c.Done || !c.Tasks[0].IsInterrupted() || c.Tasks[0].Status() != model.TaskError {
 					t.Errorf("%+v", c)
 				}
 			}
@@ -216,7 +216,7 @@ func TestSyncStateOfManyOrders(t *testing.T) {
 			ID:       "FOREIGN",
 			HostID:   other,
 			OrderNum: 99,
-			Tasks:    []model.Task{{Status: model.TaskPending}},
+			Tasks:    []model.Task{{}},
 		}); err != nil {
 			return err
 		}
@@ -269,7 +269,7 @@ func TestResultOfALaterVersionOfAChangeIsNotItsResult(t *testing.T) {
 			order.ChangeDigest = "of other tasks"
 			r.reportSync(1, order)
 
-			if c := r.change(unsent.ID); !c.Done || !c.Tasks[0].Interrupted {
+			if c := r.change(unsent.ID); !c.Done || !c.Tasks[0].IsInterrupted() {
 				t.Errorf("the change of the snapshot is %+v, want it interrupted", c)
 			}
 
@@ -303,7 +303,7 @@ func TestChangeThatRanACommandWithOnceAfterTheSnapshotIsInterrupted(t *testing.T
 	})
 
 	r.reportSync(1, heldFor("o1", &sent, 1, true, true))
-	if c := r.change(sent.ID); !c.Done || !c.Tasks[0].Interrupted {
+	if c := r.change(sent.ID); !c.Done || !c.Tasks[0].IsInterrupted() {
 		t.Errorf("the change of the snapshot is %+v, want it interrupted", c)
 	}
 

@@ -96,7 +96,7 @@ func endRepairedDrift(tx *state.Tx, a *model.AppliedRow, c *model.Change) error 
 	}
 
 	for _, t := range c.Tasks {
-		if t.Monitor != nil && t.Status == model.TaskOK {
+		if t.ManagesResource() && t.Status() == model.TaskOK {
 			delete(untouched, slotOf(resourceID(t.Type, t.Resource)))
 		}
 	}

@@ -50,7 +50,7 @@ func reenroll(tx *state.Tx, orgID, hostID string, token *model.EnrollToken) erro
 	for _, id := range state.Keys[model.Change](tx, model.OpenChangesOf(hostID)) {
 		c, _ := agents.EditChange(tx, id)
 		c.Canceled = true
-		agents.EndPending(c, agents.CanceledPrefix+why, false)
+		agents.EndPending(c, model.OutcomeCanceled, "canceled: "+why)
 		if err := notify.ChangeEnded(tx, c); err != nil {
 			return err
 		}
@@ -92,7 +92,8 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, 
 	// Passing true marks the order's unfinished tasks as interrupted.
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(hostID)) {
 		order, _ := state.Edit[model.Order](tx, id)
-		if err := agents.CloseOrder(tx, order, "interrupted: "+why+" after this was sent to its agent", true); err != nil {
+		text := "interrupted: " + why + " after this was sent to its agent"
+		if err := agents.CloseOrder(tx, order, model.OutcomeInterrupted, text); err != nil {
 			return err
 		}
 	}

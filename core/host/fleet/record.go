@@ -396,7 +396,7 @@ func currentStep(r state.Reader, c *model.Change) string {
 
 	tasks := lookup.WithTasks(r, c).Tasks
 	for i := range tasks {
-		if tasks[i].Status == model.TaskPending {
+		if tasks[i].Status() == model.TaskPending {
 			return fmt.Sprintf("Step %d of %d: %s", i+1, len(tasks), tasks[i].Title())
 		}
 	}

@@ -14,13 +14,14 @@ export const took = ({ started, ended }) =>
   started && ended ? duration(Math.max(Date.parse(ended) - Date.parse(started), 0)) : "";
 
 /** stepState returns pending, succeeded, failed, skipped or canceled. */
-export function stepState({ status, error = "" }) {
-  if (status === "ERROR") return error.match(/^(skipped|canceled)/)?.[0] ?? "failed";
+export function stepState({ status, outcome }) {
+  if (status === "ERROR") return ["skipped", "canceled"].includes(outcome) ? outcome : "failed";
   return status === "OK" ? "succeeded" : "pending";
 }
 
-function Step(task) {
+function Step(task, index, tasks) {
   const state = stepState(task);
+  const isBehind = index > 0 && stepState(tasks[index - 1]) === "pending";
   return html`
     <li class=${state}>
       <span role="img" aria-label=${sentence(state)}>
@@ -28,7 +29,7 @@ function Step(task) {
       </span>
       <b>${sentence(task.description)}<${ApplicationOf} task=${task} /></b>
       <span class="muted num">${task.changed === false && state === "succeeded" ? "unchanged" : took(task)}</span>
-      ${task.waiting && !task.waiting.startsWith("behind task") && html`<small>${sentence(task.waiting)}</small>`}
+      ${task.waiting && !isBehind && html`<small>${sentence(task.waiting)}</small>`}
       ${[task.error, task.output].filter(Boolean).map((text) => html`<small class="mono" tabindex="0">${text}</small>`)}
       ${task.diff && html`<${Diff} text=${task.diff} label="Applied difference" />`}
     </li>

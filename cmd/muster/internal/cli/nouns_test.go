@@ -71,10 +71,10 @@ func endChange(tx *state.Tx, id, fail string) error {
 	}
 
 	for i := range ch.Tasks {
-		ch.Tasks[i].Status = model.TaskOK
+		ch.Tasks[i].Outcome = model.OutcomeOK
 		ch.Tasks[i].Error = ""
 		if fail != "" {
-			ch.Tasks[i].Status = model.TaskError
+			ch.Tasks[i].Outcome = model.OutcomeError
 			ch.Tasks[i].Error = fail
 		}
 	}

@@ -81,7 +81,7 @@ func TestSkippedTasksAreCountedApartFromTheFailure(t *testing.T) {
 		"/o/revisions": `{"items": []}`,
 		"/hosts/h":     `{"name": "h", "environment": "e", "organization": "o", "state": "ERROR", "failedChanges": [7]}`,
 		"/changes/7": `{"orderNum": 7, "tasks": [{"status": "ERROR", "error": "no such package"}` +
-			strings.Repeat(`, {"status": "ERROR", "error": "skipped: an earlier task failed"}`, 9) + `]}`,
+			strings.Repeat(`, {"status": "ERROR", "outcome": "skipped", "error": "skipped: an earlier task failed"}`, 9) + `]}`,
 	})
 
 	if _, errs, _ := sh.run("host show e/h"); !strings.Contains(errs,

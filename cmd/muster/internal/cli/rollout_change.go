@@ -320,11 +320,11 @@ func (s *session) noteFailures(change model.ChangeView) {
 	failed := 0
 	skipped := 0
 	for _, task := range change.Tasks {
-		if task.Status != model.TaskError || task.Error == model.UndoneText {
+		if task.Status != model.TaskError || (task.Outcome == model.OutcomeUndone && !task.UndoReport) {
 			continue
 		}
 
-		if strings.HasPrefix(task.Error, "undone") { // the report is about the whole change
+		if task.UndoReport { // the report is about the whole change
 			for line := range strings.SplitSeq(task.Error, "\n") {
 				s.note("change %d: %s", change.OrderNum, output.OneLine(line))
 			}
@@ -332,7 +332,7 @@ func (s *session) noteFailures(change model.ChangeView) {
 			return
 		}
 
-		if failed > 0 && task.Error == model.SkippedText {
+		if failed > 0 && task.Outcome == model.OutcomeSkipped {
 			skipped++
 			continue
 		}
