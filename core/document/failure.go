@@ -43,9 +43,7 @@ func failedChanges(r state.Reader, machine *model.MachineRow) (changes []failedC
 		row, _ := state.Find[model.Change](r, model.ChangeNumbered(machine.HostID, num)) // Failures has just read it
 		change := failedChange{Change: lookup.WithTasks(r, row)}
 		change.failure = change.Failure(func(task *model.Task) bool {
-			resource, action := plan.Subject(task)
-			f, ok := open[[2]string{resource, action}]
-			isOpen := ok && f.Num == row.OrderNum
+			isOpen := open.Has(task) && open.Of(task).Num == row.OrderNum
 			change.hasCause = change.hasCause || (isOpen && task.IsCause())
 			return isOpen
 		})

@@ -528,8 +528,7 @@ func markResolved(tx *state.Tx, hostID string, failed ...string) error {
 		modified := false
 		for k := range change.Tasks {
 			task := &change.Tasks[k]
-			resource, action := plan.Subject(task)
-			if _, open := unresolved[[2]string{resource, action}]; task.Status() == model.TaskError && !task.Resolved && !open {
+			if task.Status() == model.TaskError && !task.Resolved && !unresolved.Has(task) {
 				task.Resolved = true
 				modified = true
 			}

@@ -169,8 +169,7 @@ func (p Patching) tasks(upgrades []patch.Upgrade, stale []string) (tasks []model
 
 // hasFailedPatch reports whether a patch, or the check after a reboot, has failed on a host and not succeeded since.
 func hasFailedPatch(r state.Reader, hostID string) bool {
-	thing, part := plan.Subject(&model.Task{Type: patch.ResourceType, Resource: updatesResource})
-	_, failed := plan.HostFailures(r, hostID)[[2]string{thing, part}]
+	_, failed := plan.HostFailures(r, hostID)[plan.Subject{Type: patch.ResourceType, Resource: updatesResource}]
 	return failed
 }
 

@@ -202,7 +202,7 @@ func (j *judge) judgeFailures(h *host) bool {
 	failures := plan.HostFailures(j.State, h.Row.ID)
 
 	var latest *model.Change
-	counted := map[[2]string]bool{}
+	counted := map[plan.Subject]bool{}
 	for subject, f := range failures {
 		change, _ := state.Find[model.Change](j.State, model.ChangeNumbered(h.Row.ID, f.Num)) // Failures has read it
 		isHandedOver := j.handover.Covers(revision.TrackOf(j.State, h.Row.EnvID()), change.Created)
@@ -222,8 +222,7 @@ func (j *judge) judgeFailures(h *host) bool {
 
 	appID := ""
 	failure := lookup.WithTasks(j.State, latest).Failure(func(task *model.Task) bool {
-		resource, action := plan.Subject(task)
-		isCounted := counted[[2]string{resource, action}]
+		isCounted := counted[plan.SubjectOf(task)]
 		if isCounted {
 			appID = cmp.Or(appID, task.AppID)
 		}

@@ -297,10 +297,9 @@ func supersededIn(r state.Reader, old *model.Change) func(*model.Task) bool {
 	failures := HostFailures(r, old.HostID)
 	isUnresolved := FailedChangeIDs(r, old.HostID)[old.ID]
 	return func(t *model.Task) bool {
-		resource, action := Subject(t)
-		last, isFailing := failures[[2]string{resource, action}]
+		last := failures.Of(t)
 		onlyApplies := t.Verb == VerbApply && t.ManagesResource() && !t.Once && len(t.Restart) == 0
-		isTakenOver := !isFailing || (last.Change != old.ID && last.AppID != t.AppID)
+		isTakenOver := !failures.Has(t) || (last.Change != old.ID && last.AppID != t.AppID)
 		return isUnresolved && t.Status() == model.TaskError && onlyApplies && isTakenOver
 	}
 }

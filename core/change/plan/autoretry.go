@@ -48,10 +48,7 @@ func RetryTime(r state.Reader, change *model.Change) string {
 // change has tried the same thing.
 func ownsFailure(r state.Reader, change *model.Change) func(*model.Task) bool {
 	failures := HostFailures(r, change.HostID)
-	return func(task *model.Task) bool {
-		resource, action := Subject(task)
-		return failures[[2]string{resource, action}].Change == change.ID
-	}
+	return func(task *model.Task) bool { return failures.Of(task).Change == change.ID }
 }
 
 // AutoRetry is like Retry, for a change for which AwaitsRetry is true. The change must have its tasks.

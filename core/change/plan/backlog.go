@@ -180,10 +180,8 @@ func (p *planner) failedTasks() (out []*model.Task) {
 			return task.Secret && task.Fail != ""
 		})
 		for _, task := range p.ownTasks(change) {
-			resource, action := Subject(task)
-			_, stillFailed := failures[[2]string{resource, action}]
-			_, runFailed := failures[[2]string{resource, actionRun}]
-			if stillFailed || secretFailed || (task.Once && runFailed) {
+			_, runFailed := failures[Subject{Type: task.Type, Resource: task.Resource, Action: actionRun}]
+			if failures.Has(task) || secretFailed || (task.Once && runFailed) {
 				out = append(out, task)
 			}
 		}

@@ -29,22 +29,40 @@ type failure struct {
 	Action *Unapplied
 }
 
-// Subject identifies what a task is about. thing identifies the resource. part is the name of an action, such as
-// "restart", or "" if the task applies or releases the resource.
-func Subject(t *model.Task) (thing, part string) {
-	if t.Verb == verbAct {
-		part = t.Action
-	}
-
-	return t.Type + "\x00" + t.Resource, part
+// Subject identifies what a task is about, so that a later task can be matched with an earlier one that has failed.
+type Subject struct {
+	Type, Resource string
+	Action         string // such as "restart", or "" if the task applies or releases the resource
 }
 
-// Failures returns the unresolved task failures of a machine, keyed by the two results of Subject.
+// SubjectOf returns the subject of a task.
+func SubjectOf(t *model.Task) Subject {
+	subject := Subject{Type: t.Type, Resource: t.Resource}
+	if t.Verb == verbAct {
+		subject.Action = t.Action
+	}
+
+	return subject
+}
+
+// FailureSet has the last unresolved failure of each subject.
+type FailureSet map[Subject]failure
+
+// Of returns the failure with the same subject as a task, or the zero value.
+func (s FailureSet) Of(t *model.Task) failure { return s[SubjectOf(t)] }
+
+// Has reports whether there is a failure with the same subject as a task.
+func (s FailureSet) Has(t *model.Task) bool {
+	_, ok := s[SubjectOf(t)]
+	return ok
+}
+
+// Failures returns the unresolved task failures of a machine.
 //
 // A failure is resolved by a later successful task that does the same thing or applies the resource, and by a retry of
 // its change. It also stops counting if it concerns running a file or command that is gone, or an expansion that now
 // succeeds. Applying a command doesn't run it, so that doesn't resolve a handler's unconditional run.
-func Failures(r state.Reader, i *model.MachineRow) map[[2]string]failure {
+func Failures(r state.Reader, i *model.MachineRow) FailureSet {
 	left, oldest := recordedFailures(r, i)
 	if len(left) == 0 {
 		return nil
@@ -52,7 +70,7 @@ func Failures(r state.Reader, i *model.MachineRow) map[[2]string]failure {
 
 	view := revision.ViewOf(r, i.HostID)
 	deleteUndeclared(view, i.HostID, left)
-	maps.DeleteFunc(left, func(_ [2]string, f failure) bool {
+	maps.DeleteFunc(left, func(_ Subject, f failure) bool {
 		isUninstalled := f.isUncertain && !state.Any[model.InstallationRow](view, model.InstallationOf(i.HostID, f.AppID))
 		return isUninstalled || (f.isExpansion && expansionError(view, i.HostID, f.AppID) == nil)
 	})
@@ -73,7 +91,7 @@ func Failures(r state.Reader, i *model.MachineRow) map[[2]string]failure {
 }
 
 // HostFailures returns the Failures of a host's machine, or nil if the host has no machine.
-func HostFailures(r state.Reader, hostID string) map[[2]string]failure {
+func HostFailures(r state.Reader, hostID string) FailureSet {
 	machine, ok := state.Get[model.MachineRow](r, hostID)
 	if !ok {
 		return nil
@@ -95,8 +113,8 @@ func FailedChangeIDs(r state.Reader, hostID string) map[string]bool {
 // recordedFailures returns the latest failure of each subject (a resource and an action on it) in a machine's failed
 // changes, without looking at what happened afterwards. oldest is the number of a change at or before all of these
 // failures, or -1 if there are none.
-func recordedFailures(r state.Reader, machine *model.MachineRow) (failures map[[2]string]failure, oldest int) {
-	failures = map[[2]string]failure{}
+func recordedFailures(r state.Reader, machine *model.MachineRow) (failures FailureSet, oldest int) {
+	failures = FailureSet{}
 	oldest = -1
 	for _, change := range state.List[model.Change](r, model.FailedChangesOf(machine.HostID)) {
 		if change.Created.Before(machine.Created) { // it ran on an earlier machine of the host
@@ -109,13 +127,12 @@ func recordedFailures(r state.Reader, machine *model.MachineRow) (failures map[[
 		})
 		for k := range change.Tasks {
 			task := &change.Tasks[k]
-			resource, action := Subject(task)
-			key := [2]string{resource, action}
+			key := SubjectOf(task)
 			if task.Status() != model.TaskError || task.Resolved || failures[key].Num > change.OrderNum {
 				continue
 			}
 
-			failures[key] = newFailure(change, task, action, started)
+			failures[key] = newFailure(change, task, key.Action, started)
 			if oldest < 0 || change.OrderNum < oldest {
 				oldest = change.OrderNum
 			}
@@ -150,22 +167,21 @@ func newFailure(c *model.Change, t *model.Task, action string, started bool) fai
 }
 
 // resolveFailures removes the failures that a later change has resolved.
-func resolveFailures(left map[[2]string]failure, c *model.Change) {
+func resolveFailures(left FailureSet, c *model.Change) {
 	if c.Retries != "" {
-		maps.DeleteFunc(left, func(_ [2]string, f failure) bool { return f.Change == c.Retries })
+		maps.DeleteFunc(left, func(_ Subject, f failure) bool { return f.Change == c.Retries })
 	}
 
-	done := map[[2]string]string{} // the verb of each task that has succeeded, by its subject
+	done := map[Subject]string{} // the verb of each task that has succeeded, by its subject
 	for k := range c.Tasks {
 		if t := &c.Tasks[k]; t.Status() == model.TaskOK {
-			what, part := Subject(t)
-			done[[2]string{what, part}] = t.Verb
+			done[SubjectOf(t)] = t.Verb
 		}
 	}
 
-	maps.DeleteFunc(left, func(key [2]string, f failure) bool {
+	maps.DeleteFunc(left, func(key Subject, f failure) bool {
 		_, isRepeated := done[key]
-		verb, isReplaced := done[[2]string{key[0], ""}]
+		verb, isReplaced := done[Subject{Type: key.Type, Resource: key.Resource}]
 		isNeedless := isReplaced && !f.isUncertain && (!f.mustRun || verb == VerbRelease)
 		return f.Num < c.OrderNum && (isRepeated || isNeedless)
 	})
@@ -173,7 +189,7 @@ func resolveFailures(left map[[2]string]failure, c *model.Change) {
 
 // deleteUndeclared removes the failed runs of files and commands that no application of the host declares, because
 // nothing could resolve them. The failure of a command counts until the machine has released it.
-func deleteUndeclared(r revision.View, hostID string, left map[[2]string]failure) {
+func deleteUndeclared(r revision.View, hostID string, left FailureSet) {
 	applied := sync.OnceValue(func() map[resourceKey]*model.Task { return appliedTo(r, hostID) })
 	declared := sync.OnceValue(func() map[resourceKey]bool {
 		var docs []*model.Application
@@ -186,7 +202,7 @@ func deleteUndeclared(r revision.View, hostID string, left map[[2]string]failure
 		return declaredKeys(docs...)
 	})
 
-	maps.DeleteFunc(left, func(_ [2]string, f failure) bool {
+	maps.DeleteFunc(left, func(_ Subject, f failure) bool {
 		isOnMachine := f.runs.resourceType == resourcetype.Commands && applied()[f.runs] != nil
 		return f.runs != resourceKey{} && !isOnMachine && !declared()[f.runs]
 	})
