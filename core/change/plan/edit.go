@@ -80,9 +80,9 @@ func (e edit) draft() Draft {
 	after := p.applyExcept(skipped)
 
 	// Some tasks, such as those that read both a secret and a changed key, must be kept even if they render the same.
-	e.markForced(&before, &after, keys)
+	forced := e.forcedResources(&before, &after, keys)
 	after.Description = e.description
-	p.difference(&e.before.app.Document, unfinished, before, after)
+	p.difference(&e.before.app.Document, unfinished, forced, before, after)
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
 		return !hasHandler(p.app, key) || !e.changes(key)
 	})
@@ -143,16 +143,16 @@ func (e edit) unchangedFiles(keys []string, o *backlog) map[model.ResourceRef]bo
 	return same
 }
 
-// markForced makes sure that certain resources are applied again even if an edit leaves their rendering the same. It
-// alters their tasks in the old plan (the parameter named before), so that they differ from the new plan, cur.
+// forcedResources returns the resources that are applied again even if an edit leaves their rendering the same. before
+// is the old plan, and cur the new one.
 //
 // A resource qualifies if it reads one of the changed keys, or if the "each" list over which it is repeated has
 // changed. In addition, the edit must be forced, or the resource must read a secret. In the latter case, a user could
 // otherwise test a guess, by writing a template that compares the secret with a setting and watching whether a task
 // appears. No user is watching an edit that a machine's report caused (byMachine).
-func (e edit) markForced(before, cur *Draft, keys []string) {
+func (e edit) forcedResources(before, cur *Draft, keys []string) map[resourceKey]bool {
 	if e.byMachine || (!e.force && len(before.Secrets)+len(cur.Secrets) == 0) {
-		return
+		return nil
 	}
 
 	secret := map[resourceKey]bool{}
@@ -173,11 +173,7 @@ func (e edit) markForced(before, cur *Draft, keys []string) {
 		}
 	}
 
-	for i := range before.Tasks {
-		if t := &before.Tasks[i]; t.Verb == VerbApply && forced[keyOfTask(t)] {
-			t.Fail = "forced" // never shown: it only makes the two tasks unequal
-		}
-	}
+	return forced
 }
 
 // reachedMachine reports whether a resource of the current application was applied, or is about to be.

@@ -273,9 +273,11 @@ func (s *Scope) concernsInstallation(r state.Reader, installed *model.Installati
 // difference adds to the planner's draft what is needed to get from the full plan before to the full plan after.
 // oldDoc is the application's previous document, and work is what its earlier changes left unfinished.
 //
-// The draft gets the tasks that differ or are unfinished, the services that must restart because of them, and the
-// release (removal or restoration) of resources that are no longer declared.
-func (p *planner) difference(oldDoc *model.Application, work *backlog, before, after Draft) {
+// The draft gets the tasks that differ, are forced or are unfinished, the services that must restart because of them,
+// and the release (removal or restoration) of resources that are no longer declared.
+func (p *planner) difference(
+	oldDoc *model.Application, work *backlog, forced map[resourceKey]bool, before, after Draft,
+) {
 	previous := map[string]*model.Task{}
 	for i := range before.Tasks {
 		previous[doneKey(&before.Tasks[i])] = &before.Tasks[i]
@@ -289,7 +291,8 @@ func (p *planner) difference(oldDoc *model.Application, work *backlog, before, a
 	for i, task := range after.Tasks {
 		key := doneKey(&task)
 		unfinished := work.includes(&task)
-		same := isSameTask(previous[key], &task, before.templates[key], after.templates[key])
+		isForced := task.Verb == VerbApply && forced[keyOfTask(&task)]
+		same := !isForced && isSameTask(previous[key], &task, before.templates[key], after.templates[key])
 
 		// A service restarts only for tasks that made it into the draft, and for released files.
 		task.Restart = keepRenumbered(task.Restart, renumbered)
