@@ -35,6 +35,8 @@ type ExpansionError struct {
 	Place string // such as "files[2]", if the part is an item of one of the application's lists
 	Path  string // of the field that failed, such as "files[2].when", if it is known
 	Err   error
+
+	Parameter string // the key, if the part is a parameter
 }
 
 func (e *ExpansionError) Error() string { return strings.TrimPrefix(e.Part+": "+e.Err.Error(), ": ") }
@@ -296,16 +298,18 @@ func (x *expander) when(condition, item json.RawMessage) (bool, error) {
 
 	if text := string(value); text != "true" && text != "false" {
 		kind := JSONKind(jsontext.Value(value).Kind())
-		return false, &fieldError{"when", fmt.Errorf("gives %s, not true or false", kind)}
+		return false, &fieldError{"when", fmt.Errorf("gives %s, %w", kind, ErrNotBoolean)}
 	}
 
 	return string(value) == "true", nil
 }
 
+// ErrNotBoolean is wrapped by the error for a condition that gives something else.
+var ErrNotBoolean = errors.New("not true or false")
+
 // errSecret is the error for a value that was computed from a masked secret.
-var errSecret = errors.New(
-	"it reads a secret, which is allowed only in file contents, passwords, repository locations, " +
-		"and attributes that don't identify the resource")
+var errSecret = fmt.Errorf("%w, which is allowed only in file contents, passwords, repository locations, "+
+	"and attributes that don't identify the resource", resourcetype.ErrReadsSecret)
 
 // field evaluates the templates in the value of a field of type t. Reading a secret is an error unless allowSecrets is
 // true, which means that the field is evaluated again later with the real secrets.
@@ -564,7 +568,8 @@ func Items(each json.RawMessage, evaluate resourcetype.Evaluator) ([]Item, error
 	case kind == 'n':
 	// The whole value is a secret, which the evaluator has masked.
 	case string(value) == mask:
-		return nil, errors.New(`it reads a secret: mark only the secret parts of the list in the schema, not the whole list`)
+		return nil, fmt.Errorf("%w: mark only the secret parts of the list in the schema, not the whole list",
+			resourcetype.ErrReadsSecret)
 	case kind == '[' && json.Unmarshal(value, &list) == nil:
 		for _, element := range list {
 			items = append(items, Item{keyOf(element), element})

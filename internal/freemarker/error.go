@@ -1,6 +1,9 @@
 package freemarker
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+)
 
 // Phase says when an error was found.
 type Phase string
@@ -26,6 +29,9 @@ const (
 	Limit       Kind = "limit"       // a limit of this package, an exhausted Budget, or its context ended
 )
 
+// ErrMissingArgument is the cause of an Error if a macro or function was called with an argument that has no value.
+var ErrMissingArgument = errors.New("an argument has no value")
+
 // Error is the error type of Parse, Render and DecodeJSON. Its message may quote the template's expressions, but never
 // values from the data, because settings may be secret.
 type Error struct {
@@ -36,7 +42,10 @@ type Error struct {
 	Kind     Kind
 	Message  string
 	Variable string // for Missing, the source of the variable, field or index that has no value; otherwise ""
-	Err      error  // the cause, e.g. a context that ended; may be nil
+	// Token is the misplaced word or operator of a Syntax error, an unknown built-in such as "?upper", or an unknown
+	// directive such as "#for". It is "" for other errors.
+	Token string
+	Err   error // the cause, e.g. a context that ended; may be nil
 }
 
 // Error returns `line N, column N: message`, or only the message if the position is unknown.

@@ -148,12 +148,17 @@ func (r *renderer) unsetParams(at int, f *frame) []param {
 		if p.fallback == nil {
 			line, _ := r.t.src.position(at)
 			given := "none"
+			var cause error
 			if _, ok := f.locals.values[p.name]; ok {
+				cause = ErrMissingArgument
 				given = "something that is missing: neither a setting nor a default gives it"
 			}
 
-			r.failAt(f.macro.start, BadValue, "the %s %s needs a value for its parameter %s, and the call in line %d gives %s",
+			err := r.errorAt(f.macro.start, BadValue,
+				"the %s %s needs a value for its parameter %s, and the call in line %d gives %s",
 				f.macro.word(), f.macro.name, p.name, line, given)
+			err.Err = cause
+			panic(err)
 		}
 
 		unset = append(unset, p)

@@ -25,7 +25,12 @@ func (e *exprParser) take() *token {
 }
 
 func (e *exprParser) failAt(at int, format string, args ...any) {
+	e.failAtToken(at, "", format, args...)
+}
+
+func (e *exprParser) failAtToken(at int, token, format string, args ...any) {
 	err := e.p.src.errorAt(at, ParsePhase, Syntax, format, args...)
+	err.Token = token
 	if e.shell {
 		err.Message += "; if this is a shell's ${...}, put it in <#noparse> or give the template other delimiters"
 	}
@@ -48,8 +53,8 @@ func (e *exprParser) unexpected(want string) {
 		e.failAt(t.start, "%s is missing here", want)
 	}
 
-	e.failAt(t.start, "unexpected %q, where %s was expected",
-		strings.ToValidUTF8(e.p.src.snippet(t.start, t.end), "?"), want)
+	text := strings.ToValidUTF8(e.p.src.snippet(t.start, t.end), "?")
+	e.failAtToken(t.start, text, "unexpected %q, where %s was expected", text, want)
 }
 
 func (e *exprParser) isOp(op string) bool {
@@ -421,7 +426,7 @@ func (e *exprParser) builtin(operand expr) expr {
 	spec, ok := findBuiltin(nameToken.text)
 	switch {
 	case !ok:
-		e.failAt(nameToken.start, "unknown built-in ?%s", nameToken.text)
+		e.failAtToken(nameToken.start, "?"+nameToken.text, "unknown built-in ?%s", nameToken.text)
 	case spec.refused != "":
 		panic(e.p.src.errorAt(nameToken.start, ParsePhase, Unsupported,
 			"the built-in ?%s is not supported here: %s", nameToken.text, spec.refused))

@@ -252,7 +252,9 @@ func (l *exprLexer) scan() token {
 		return l.operator(op)
 	}
 
-	return l.failed(l.pos, "unexpected character %s", strconv.QuoteRune(c))
+	bad := l.failed(l.pos, "unexpected character %s", strconv.QuoteRune(c))
+	bad.err.Token = string(c)
+	return bad
 }
 
 func (l *exprLexer) operator(op string) token {

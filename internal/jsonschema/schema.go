@@ -52,7 +52,7 @@ func Compile(raw json.RawMessage) (*Schema, error) {
 	}
 
 	if err := normalize(object, "schema"); err != nil {
-		return nil, err
+		return nil, KeywordError{err}
 	}
 
 	c := jsonschema.NewCompiler()
@@ -71,6 +71,9 @@ func Compile(raw json.RawMessage) (*Schema, error) {
 	secret := object["secret"] == true || object["password"] == true
 	return &Schema{compiled: compiled, types: typesOf(object["type"]), secret: secret, size: size}, nil
 }
+
+// KeywordError is an error about one keyword. Its message starts with the place, such as "schema.properties.port".
+type KeywordError struct{ error }
 
 // noLoader implements jsonschema.URLLoader and loads nothing.
 type noLoader struct{}

@@ -100,8 +100,8 @@ func (d Definition) IsSecret(attribute string) bool {
 func (d Definition) CheckSecrets(attributes []string) error {
 	for _, name := range attributes {
 		if d.field(name).Tag.Get("exposed") != "" {
-			return fmt.Errorf("attribute %q: it reads a secret, which every user of the host could see: "+
-				"pass the secret in environment, or mount a file with it", name)
+			return fmt.Errorf("attribute %q: %w, which every user of the host could see: "+
+				"pass the secret in environment, or mount a file with it", name, ErrReadsSecret)
 		}
 	}
 
@@ -249,3 +249,6 @@ func fieldNamed(t reflect.Type, name string) (embedded reflect.StructField) {
 
 	return embedded
 }
+
+// ErrReadsSecret is wrapped by the errors for a template that reads a secret where none is allowed.
+var ErrReadsSecret = errors.New("it reads a secret")

@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"errors"
 	"slices"
 	"strings"
 
@@ -207,8 +208,8 @@ func checkLinkCycles(r state.Reader, o model.Owner, docs []model.Setting) error 
 
 // schemaError returns the text of an error with the prefix "schema".
 func schemaError(err error) string {
-	if text := err.Error(); strings.HasPrefix(text, "schema") {
-		return text
+	if errors.As(err, new(jsonschema.KeywordError)) {
+		return err.Error()
 	}
 
 	return "schema: " + err.Error()

@@ -535,9 +535,10 @@ func (c *compiled) checkValue(checker *jsonschema.Checker, index int, key string
 
 	if err := checker.CheckMasked(schema, vars[key], c.maskOf(key, vars)); err != nil {
 		return &model.ExpansionError{
-			Part: "parameter " + key,
-			Path: model.ItemPath("parameters", index),
-			Err:  fmt.Errorf("the value does not match the schema: %w", err),
+			Part:      "parameter " + key,
+			Parameter: key,
+			Path:      model.ItemPath("parameters", index),
+			Err:       fmt.Errorf("the value does not match the schema: %w", err),
 		}
 	}
 

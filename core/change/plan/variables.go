@@ -111,9 +111,10 @@ func (re *Renderer) load(host *model.HostRow, vars variables) {
 		value, decoded, sources, err := re.evaluateDefault(template, param.Schema)
 		if err != nil {
 			re.err = &model.ExpansionError{
-				Part: "parameter " + param.Key,
-				Path: model.ItemPath("parameters", i) + ".value",
-				Err:  fmt.Errorf("value: %w", err),
+				Part:      "parameter " + param.Key,
+				Parameter: param.Key,
+				Path:      model.ItemPath("parameters", i) + ".value",
+				Err:       fmt.Errorf("value: %w", err),
 			}
 		}
 

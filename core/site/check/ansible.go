@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/internal/freemarker"
 	"github.com/muster-hq/muster/internal/systems"
 	"github.com/muster-hq/muster/internal/typo"
 )
@@ -93,41 +94,33 @@ func filterAdvice(name string) string {
 	return "write VALUE?NAME with one of FreeMarker's built-ins"
 }
 
-var (
-	unknownBuiltin = regexp.MustCompile(`^unknown built-in \?(\w+)`)
-	jinjaOperator  = regexp.MustCompile(`^unexpected "(and|or|not|is|in|if|~)"`)
-	jinjaNegation  = regexp.MustCompile(`(\$\{|<#(else)?if |\()\s*not\s`)
-	jinjaDirective = regexp.MustCompile(`^unknown directive #(for|elif|set|endif|endfor)\b`)
-)
+var jinjaNegation = regexp.MustCompile(`(\$\{|<#(else)?if |\()\s*not\s`)
 
 // explainSyntaxError returns the message of a syntax error in a line, with advice if the cause is a habit from Jinja.
-func explainSyntaxError(message, line string) string {
-	problem, _, _ := strings.Cut(message, "; ") // the rest assumes that the text is not meant as a template
-	if found := unknownBuiltin.FindStringSubmatch(message); found != nil {
-		return problem + builtinAdvice(found[1])
+func explainSyntaxError(failure *freemarker.Error, line string) string {
+	problem, _, _ := strings.Cut(failure.Message, "; ") // the rest assumes that the text is not meant as a template
+	if builtin, ok := strings.CutPrefix(failure.Token, "?"); ok && builtin != "" && builtin != "?" {
+		return problem + builtinAdvice(builtin)
 	}
 
-	operator := jinjaOperator.FindStringSubmatch(message)
-	directive := jinjaDirective.FindStringSubmatch(message)
-	var word string
+	replacements := map[string]string{
+		"and": "&&", "or": "||", "not": "!", "~": "+", "is": "== to compare, or VALUE?? for is defined",
+		"in": "LIST?seq_contains(VALUE)", "if": "CONDITION?then(A, B)", "#for": "<#list LIST as ITEM>",
+		"#elif": "<#elseif>", "#set": "<#assign>", "#endif": "</#if>", "#endfor": "</#list>",
+	}
+
+	word := failure.Token
 	switch {
-	case operator != nil:
-		word = operator[1]
-	case directive != nil:
-		word = directive[1]
+	case word == "~" && !strings.Contains(line, " ~ "):
+		return failure.Message
+	case replacements[word] != "":
 	case jinjaNegation.MatchString(line):
 		word = "not"
-	case strings.Contains(line, " ~ ") && strings.Contains(message, "~"):
-		word = "~"
 	default:
-		return message
+		return failure.Message
 	}
 
-	return problem + ": instead of " + word + ", write " + map[string]string{
-		"and": "&&", "or": "||", "not": "!", "~": "+", "is": "== to compare, or VALUE?? for is defined",
-		"in": "LIST?seq_contains(VALUE)", "if": "CONDITION?then(A, B)", "for": "<#list LIST as ITEM>", "elif": "<#elseif>",
-		"set": "<#assign>", "endif": "</#if>", "endfor": "</#list>",
-	}[word]
+	return problem + ": instead of " + strings.TrimPrefix(word, "#") + ", write " + replacements[word]
 }
 
 // builtinAdvice returns the end of the message about an unknown built-in, which may be empty.

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/freemarker"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/slicesx"
 	"github.com/muster-hq/muster/internal/systems"
 )
@@ -221,11 +222,10 @@ func (in *installation) failuresOf(result plan.Inspection) []failure {
 	app := in.app
 	var all []failure
 	for _, e := range result.Unexpanded {
-		key, isParameter := strings.CutPrefix(e.Part, "parameter ")
 		switch {
-		case isParameter:
-			f := app.failureIn(app.parameterNode(key), e.Part, e.Err)
-			f.key = key
+		case e.Parameter != "":
+			f := app.failureIn(app.parameterNode(e.Parameter), e.Part, e.Err)
+			f.key = e.Parameter
 			all = append(all, f)
 		case e.Place != "":
 			all = append(all, app.failureIn(app.Node.Follow(e.Place), e.Part, e.Err))
@@ -319,7 +319,7 @@ func (in *installation) fillLacking(f failure) bool {
 
 	// A macro's argument fails where the macro is defined, and the error doesn't name the variable.
 	key := inner.Variable
-	if strings.Contains(inner.Message, "gives something that is missing") {
+	if errors.Is(inner, freemarker.ErrMissingArgument) {
 		key = in.firstLacking(f.templates)
 	}
 
@@ -385,9 +385,9 @@ func (in *installation) judge(f failure) {
 		if s := in.active[f.key]; s != nil {
 			p.at = s.node
 		}
-	case strings.Contains(p.message, "it reads a secret"):
+	case errors.Is(f.err, resourcetype.ErrReadsSecret):
 		level = certain // the server sees only a mask here, too
-	case strings.Contains(p.message, ", not true or false") && level < unknownType:
+	case errors.Is(f.err, model.ErrNotBoolean) && level < unknownType:
 		level = certain
 	}
 

@@ -150,7 +150,7 @@ func (c *checker) checkText(app *application, t *template) {
 	parsed, err := freemarker.Parse(freemarker.NewBudget(c.ctx), "", t.source(), t.options)
 	if failure, ok := errors.AsType[*freemarker.Error](err); ok {
 		t.isInvalid = true
-		c.fail(t.AtLine(failure.Line), "%s: %s", app.Title(), explainSyntaxError(failure.Message, t.line(failure.Line)))
+		c.fail(t.AtLine(failure.Line), "%s: %s", app.Title(), explainSyntaxError(failure, t.line(failure.Line)))
 	}
 
 	if err != nil {

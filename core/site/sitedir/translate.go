@@ -21,6 +21,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/selector"
+	"github.com/muster-hq/muster/internal/typo"
 	"github.com/muster-hq/muster/library"
 )
 
@@ -75,8 +76,8 @@ func (r *siteReader) translate(top *yamldoc.Node) error {
 
 // chooseOrAdd proposes the object that was meant, or to add one.
 func chooseOrAdd(name string, known []string, where string) string {
-	if text := yamldoc.Choose(name, known); strings.HasSuffix(text, "?") {
-		return text
+	if typo.Nearest(name[:min(len(name), 80)], known) != "" {
+		return yamldoc.Choose(name, known)
 	}
 
 	return "add it to " + where
