@@ -10,9 +10,6 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// installerAudit is the prefix of the audit messages for an installer's requests.
-const installerAudit = "installer of "
-
 // maxReportSubject is the length in bytes of a step's name or a question.
 const maxReportSubject = 1024
 
@@ -141,7 +138,7 @@ func asInstaller(c *call, message string, write func(tx *state.Tx, i *model.Mach
 		rec := c.record(scope{host: host}, "hosts/"+host.Name+"/instance")
 		rec.EnvID = host.EnvID()
 		rec.Read = c.isRead()
-		rec.Message = installerAudit + host.Name + ": " + message
+		rec.Message = "installer of " + host.Name + ": " + message
 		return notify.Audit(tx, i.OrgID, rec)
 	})
 }

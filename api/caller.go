@@ -104,7 +104,8 @@ func errUnauthenticated() error {
 // errCodeNeeded returns the error for a password without a one-time code, if the account needs one.
 func errCodeNeeded() error {
 	return model.Errorf(model.Unauthenticated,
-		"a one-time code is needed: send it in %s to /account/_verify, and use the JWT in the response", spec.HeaderTOTP)
+		"a one-time code is needed: send it in %s to /account/_verify, and use the JWT in the response", spec.HeaderTOTP,
+	).WithKind(model.KindOneTimeCode, "")
 }
 
 // authenticate identifies the caller from the request's credentials and sets c.caller. It returns the snapshot of the

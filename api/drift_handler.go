@@ -102,6 +102,7 @@ func fileDiff(c *call, r state.Reader, at scope, versions *plan.FileVersions, re
 	// Computing a diff is expensive, so wait for the organization's share of the CPU.
 	state.Admit(r, at.org.ID)
 	out.Diff, out.Lines, out.Note = versions.Diff(actual, missing, repair)
+	out.ShowsDrift = versions.ShowsDrift(actual, missing, repair)
 	return out, nil
 }
 
@@ -154,14 +155,10 @@ func addMachineDiffs(c *call, r state.Reader, tried *state.Tx, at scope, p *mode
 
 // replaceNote replaces the note about a task's diff, and keeps the agent's warnings, which start the old note.
 func replaceNote(task *model.PlanTask, note string) {
-	warnings := ""
-	for part := range strings.SplitSeq(task.Note, "; ") {
-		if strings.HasPrefix(part, "warning: ") {
-			warnings += part + "; "
-		}
+	task.Note = note
+	if task.Warning != "" {
+		task.Note = strings.TrimSuffix(task.Warning+"; "+note, "; ")
 	}
-
-	task.Note = strings.TrimSuffix(warnings+note, "; ")
 }
 
 // noteUnread says why a task's diff doesn't start from the machine's file.
@@ -196,7 +193,7 @@ func tasksToDiff(h model.PlanHost, status model.SyncStatus) []*model.PlanTask {
 	unapplied := notApplied(status)
 	return tasksOf(h, func(task *model.PlanTask) bool {
 		file := model.Origin{Application: task.Application, Type: model.TypeFiles, Name: task.File}
-		differs := unapplied[file.ID()] || strings.Contains(task.Drift, plan.ContentDiffers)
+		differs := unapplied[file.ID()] || task.ContentDrifted
 		isRepair := task.Diff == "" && differs && task.Effect != model.EffectUnchanged
 		return task.File != "" && (task.DiffersOnMachine || isRepair)
 	})

@@ -32,6 +32,7 @@ type gating struct {
 	isReview  bool                    // the call is a dry run of that request, by a person who may approve it
 	notes     []string                // shown in the plan of a dry run, or sent as warnings
 	audited   string                  // appended to the message of the audit record
+	approver  string                  // who has approved the request, for the audit record
 
 	// The dry run of a stored request sets these for its reviewer.
 	binding string             // see gate.Binding
@@ -119,6 +120,7 @@ func checkGates(c *call, tx *state.Tx, at scope) error {
 
 	// The transaction may be repeated, so discard the text from an earlier run.
 	c.gates.audited = ""
+	c.gates.approver = ""
 	switch {
 	// An approver is previewing the stored request.
 	case tx.IsDryRun() && c.gates.isReview && verdict.LacksDeploy:
@@ -206,14 +208,12 @@ func examineGates(
 	return verdict, runAt, nil
 }
 
-// approvalAudit precedes the name of a request's approver in its audit message.
-const approvalAudit = ", approved by "
-
 // noteClearance notes in the audit record and the warnings how a change passed the gates: with an approval or as an
 // emergency.
 func noteClearance(c *call, req gate.Request, v gate.Verdict) {
 	if req.ApproverID != "" {
-		c.gates.audited += approvalAudit + c.gates.stored.Approver
+		c.gates.approver = c.gates.stored.Approver
+		c.gates.audited += ", approved by " + c.gates.approver
 	}
 
 	if req.Emergency != "" && len(v.Gated) == 0 {

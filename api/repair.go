@@ -54,7 +54,8 @@ func checkReturningReviewed(c *call, tx *state.Tx) error {
 	}
 
 	return model.Errorf(model.Conflict, "%s. Check that the bad edit is not among these, and then confirm the plan at "+
-		"the terminal, pass its ID to --plan, or add --override %d", returning[0].Text, returning[0].Number)
+		"the terminal, pass its ID to --plan, or add --override %d", returning[0].Text, returning[0].Number,
+	).Overridable(returning[0].Number)
 }
 
 // addRepairs adds the repairs of a dry run to its plan, and warns of the undone edits that return.

@@ -45,6 +45,8 @@ type outcome struct {
 
 	// summary is the message of the audit record, for requests whose path does not say what they did.
 	summary string
+	// summarizesRollout is true if summary describes the rollout that the request has started.
+	summarizesRollout bool
 	// hostAction is the name of the action that the request runs on a selection, for the record of a refusal.
 	hostAction string
 	// refusedHosts are the hosts that the request's error concerns, for the same record.
@@ -155,6 +157,8 @@ func problem(err error, requestID string) spec.Problem {
 
 	var e *model.Error
 	if code != model.Internal && errors.As(err, &e) {
+		p.Kind = e.Kind
+		p.Subject = shorten(e.Subject)
 		p.Error = make([]string, len(e.Messages))
 		for i, text := range e.Messages {
 			p.Error[i] = shorten(text)

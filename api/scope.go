@@ -1,6 +1,7 @@
 package api
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
@@ -147,7 +148,12 @@ func addEnvironmentScope(c *call, r state.Reader, at *scope) (err error) {
 		at.owner = lookup.OwnerOf(at.host)
 	}
 
-	return checkVisible(err, at.permissions, "there is no host %q in environment %q", name, at.env.Name)
+	err = checkVisible(err, at.permissions, "there is no host %q in environment %q", name, at.env.Name)
+	if missing, ok := errors.AsType[*model.Error](err); ok && missing.Code == model.NotFound {
+		return missing.WithKind(model.KindNoHost, name)
+	}
+
+	return err
 }
 
 // addHostScopeByID adds the host in the query parameter host_id and its environment to at. This lets a client follow a

@@ -170,9 +170,6 @@ func scopeOfHost(c *call, r state.Reader, orgID, hostID string) (at scope, err e
 	return at, err
 }
 
-// sessionAudit starts the audit message of a session.
-const sessionAudit = "asked for session "
-
 // hostSession is an open session.
 type hostSession struct {
 	SessionConn
@@ -218,7 +215,7 @@ func openHostSession(
 	c.at = at
 	c.showsSecret = true
 	rec := c.record(at, strings.Join(c.segments, "/"))
-	rec.Message = sessionAudit + fmt.Sprintf("%s as %s on %s/%s", row.ID, account, row.Environment, row.Host)
+	rec.Message = fmt.Sprintf("asked for session %s as %s on %s/%s", row.ID, account, row.Environment, row.Host)
 
 	// Open calls audit in the transaction that stores the session.
 	audit := func(tx *state.Tx) error {

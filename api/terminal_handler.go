@@ -36,9 +36,10 @@ type terminalRequest struct {
 // terminalStatus is a text message to the web page. The first says that the shell is running, and the last says why the
 // session ended.
 type terminalStatus struct {
-	Ready  bool   `json:"ready,omitempty"`
-	Text   string `json:"text,omitempty"`
-	Failed bool   `json:"failed,omitempty"`
+	Ready  bool            `json:"ready,omitempty"`
+	Text   string          `json:"text,omitempty"`
+	Failed bool            `json:"failed,omitempty"`
+	Kind   model.ErrorKind `json:"kind,omitempty"` // of the error that has refused the session
 }
 
 // parseTerminalRequest returns an error for anything but a confirmation or a size within the limits.
@@ -93,6 +94,7 @@ func relayTerminal(c *call, view *state.View, at scope) (any, error) {
 	finalStatus := terminalStatus{Failed: true}
 	if session, err := openHostSession(c, view, at, account, model.ClientBrowser); err != nil {
 		finalStatus.Text = err.Error()
+		finalStatus.Kind, _ = model.KindOf(err)
 	} else {
 		t := &terminal{socket: socket, session: session, unshown: make(chan struct{}, maxUnshown)}
 		finalStatus = t.run(ctx, &wg, account, size)

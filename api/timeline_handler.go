@@ -301,7 +301,8 @@ func (t *timeline) addAuditRecord(when time.Time, rec *model.AuditRecord) {
 	case rec.Read:
 		// The history has the SSH sessions, but not the console and the machine's files.
 		endpoint := t.c.srv.endpoints[rec.Action]
-		if endpoint.need == model.PermShell && !strings.HasPrefix(rec.Message, sessionAudit) {
+		isSession := rec.Action == "host.ssh.show" || rec.Action == "host.terminal.show"
+		if endpoint.need == model.PermShell && !isSession {
 			// The audit log says "secrets" because a file or a console may show some, not because it did.
 			entry.Message = strings.Replace(entry.Message, "read secrets of ", "read ", 1)
 			entry.Kind = spec.TimelineSession
@@ -309,15 +310,15 @@ func (t *timeline) addAuditRecord(when time.Time, rec *model.AuditRecord) {
 		}
 
 		return
-	case strings.HasPrefix(rec.Message, installerAudit): // addMachine has added it
+	case strings.HasPrefix(rec.Action, "boot."): // a request of the installer, which addMachine has added
 		return
 	}
 
 	entry.Rollout = t.causes[rec.Request]
-	if action, isAction := strings.CutPrefix(rec.Message, "rollout "+entry.Rollout+": "); isAction {
-		entry.Message = action
+	if rec.Started != "" && rec.Started == entry.Rollout {
+		entry.Message = strings.TrimPrefix(rec.Message, "rollout "+entry.Rollout+": ")
 		if t.actions[entry.Rollout] {
-			t.addCommandLine(entry.Rollout, action)
+			t.addCommandLine(entry.Rollout, entry.Message)
 			return
 		}
 	}
@@ -338,13 +339,11 @@ func (t *timeline) addAuditRecord(when time.Time, rec *model.AuditRecord) {
 // approvalOf returns a suffix that names the approver of a rollout, or "". It takes the name from the audit record of
 // the rollout's request, because the account may be gone.
 func approvalOf(ro *model.RolloutRow, rec *model.AuditRecord) string {
-	i := strings.LastIndex(rec.Message, approvalAudit)
-	if !ro.Clearance.Approved || i < 0 {
+	if !ro.Clearance.Approved || rec.Approver == "" {
 		return ""
 	}
 
-	approver, _, _ := strings.Cut(rec.Message[i+len(approvalAudit):], ";")
-	return " (approved by " + approver + ")"
+	return " (approved by " + rec.Approver + ")"
 }
 
 // addCommandLine replaces the title in the entries of a rollout's command with the message of its audit record, which

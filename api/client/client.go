@@ -579,6 +579,8 @@ func decodeError(resp *http.Response, b []byte) error {
 
 	e.Messages = p.Error
 	e.Paths = p.Paths
+	e.Kind = p.Kind
+	e.Subject = p.Subject
 	e.Code = cmp.Or(p.Code, e.Code)
 
 	return e

@@ -80,6 +80,9 @@ type FileDiff struct {
 	Diff  string `json:"diff"`
 	Lines int    `json:"lines"`          // number of differing lines
 	Note  string `json:"note,omitempty"` // why there is no diff
+	// ShowsDrift is true if the diff leads from the applied content to the machine's file. Otherwise it leads from the
+	// machine's file to the desired content.
+	ShowsDrift bool `json:"showsDrift,omitempty"`
 }
 
 // Problem is the body of an error, with the contract's error messages and the fields of RFC 9457.
@@ -92,6 +95,10 @@ type Problem struct {
 	RequestID string     `json:"requestId"` // id of the request in the server's log
 	// Paths has the field that each message is about, such as files[1].when, or "" for a message about no single field.
 	Paths []string `json:"paths,omitempty"`
+	// Kind singles out an error that a client can help with, where the code says too little.
+	Kind model.ErrorKind `json:"kind,omitempty" enum:"one_time_code,needs_approval,overridable,no_host,no_setting"`
+	// Subject is the revision that can be overridden, or the host or setting that was not found.
+	Subject string `json:"subject,omitempty"`
 }
 
 // ContentTypeProblem is the content type of a Problem.

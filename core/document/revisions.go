@@ -244,6 +244,7 @@ func (c *RevisionChanges) compareRows(name string, old, current state.Row) []mod
 	oldText := ToYAML(c.fields(c.before, old, current))
 	text := ToYAML(c.fields(c.after, current, old))
 	c.compareTexts(&object, oldText, text)
+	isSame := object.Diff == "" && object.Note == ""
 	if object.Note == "" && bytes.Contains(slices.Concat(oldText, text), []byte(model.MaskText)) {
 		object.Note = secretNote
 	}
@@ -251,7 +252,7 @@ func (c *RevisionChanges) compareRows(name string, old, current state.Row) []mod
 	oldApp, _ := old.(*model.ApplicationRow)
 	app, _ := current.(*model.ApplicationRow)
 	files := c.compareFiles(name, c.contentsOf(oldApp), c.contentsOf(app))
-	if len(files) > 0 && object.Diff == "" && (object.Note == "" || object.Note == secretNote) {
+	if len(files) > 0 && isSame {
 		return files
 	}
 

@@ -249,7 +249,7 @@ func GetSetting(r state.Reader, o model.Owner, key string, show Show) (model.Set
 		}
 	}
 
-	return model.Setting{}, model.Errorf(model.NotFound, "setting %q not found", key)
+	return model.Setting{}, model.SettingNotFound(key)
 }
 
 // Tree returns the settings of an organization and of its distributions, platforms, environments and hosts (contract

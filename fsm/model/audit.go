@@ -68,11 +68,14 @@ type AuditRecord struct {
 	Message  string `json:"message"`
 	Read     bool   `json:"read,omitempty"` // secrets were read, nothing was written
 	// EnvID and HostID are the environment and host of the object, or "". Who may see them may see the record.
-	EnvID   string        `json:"env,omitempty"`
-	HostID  string        `json:"host,omitempty"`
-	Changes []AuditChange `json:"changes,omitempty"`
-	More    int           `json:"more,omitempty"`   // further changed objects, which are not listed
-	Queued  int           `json:"queued,omitempty"` // changes of hosts that it queued or modified
+	EnvID    string        `json:"env,omitempty"`
+	HostID   string        `json:"host,omitempty"`
+	Changes  []AuditChange `json:"changes,omitempty"`
+	More     int           `json:"more,omitempty"`     // further changed objects, which are not listed
+	Queued   int           `json:"queued,omitempty"`   // changes of hosts that it queued or modified
+	Approver string        `json:"approver,omitempty"` // who has approved the request, if anyone
+	// Started is the id of the rollout that the request has started, if the message describes that rollout.
+	Started string `json:"started,omitempty"`
 }
 
 // AuditChange is one object before and after.

@@ -153,6 +153,8 @@ type Change struct {
 	// Secrets are the owners of the secrets that the host's files had read when the change was planned.
 	Secrets  []Owner  `json:"secrets,omitempty"`
 	Warnings []string `json:"warnings,omitempty"` // resources that other applications declare differently
+	// Conflict is the first of the warnings that says that two applications would undo each other, or "".
+	Conflict string `json:"conflict,omitempty"`
 	// From is set for a configuration change that has not been sent. It is the digest of the target from which the change
 	// starts, the host's baseline, so that the change can be planned again from there.
 	From    string        `json:"from,omitempty"`
@@ -170,6 +172,10 @@ type Change struct {
 	Ended         time.Time  `json:"ended,omitzero"`
 	Times         []TaskTime `json:"times,omitempty"` // timing of the first tasks that changed something or failed
 
+	// Attempt counts how often a person has had the change's work tried. It is 0 until someone retries it.
+	Attempt int `json:"attempt,omitempty"`
+	// FirstDescription is, for a retry, the description of the first attempt.
+	FirstDescription string `json:"firstDescription,omitempty"`
 	// RetryAt is when the leader retries the change, or zero. See NextRetry.
 	RetryAt time.Time `json:"retryAt,omitzero"`
 	// AutoRetry is n if the change is the nth automatic retry in a row, and otherwise 0.

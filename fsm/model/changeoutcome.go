@@ -64,6 +64,8 @@ type OutcomeReason struct {
 	State   OutcomeState `json:"state" enum:"running,failed,blocked"`
 	Message string       `json:"message"`        // the cause and its first hosts
 	Next    string       `json:"next,omitempty"` // the command that resolves it, or that shows more
+	// Unfixed is true if the hosts were patched, but may still have the vulnerability.
+	Unfixed bool `json:"unfixed,omitempty"`
 }
 
 // String returns the message, followed by the next command.

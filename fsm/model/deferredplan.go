@@ -120,8 +120,9 @@ type RolloutProgress struct {
 type RolloutWait struct {
 	Environment string `json:"environment"`
 	Host        string `json:"host"`
-	Waiting     string `json:"waiting"`        // why the change is not done yet
-	Step        string `json:"step,omitempty"` // the task that is running
+	Waiting     string `json:"waiting"`           // why the change is not done yet
+	Step        string `json:"step,omitempty"`    // the task that is running
+	Offline     bool   `json:"offline,omitempty"` // its agent is disconnected
 }
 
 // RolloutFailure is a host that lacks what a rollout was meant to deliver, with the reason.
@@ -129,6 +130,7 @@ type RolloutFailure struct {
 	Environment string `json:"environment"`
 	Host        string `json:"host"`
 	Error       string `json:"error"`
+	Unfixed     bool   `json:"unfixed,omitempty"` // it was patched, but may still have the vulnerability
 }
 
 // PendingRollout is a request that affects many hosts, whose changes are still being planned.

@@ -15,6 +15,7 @@ package model
 import (
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 )
 
@@ -39,6 +40,18 @@ const (
 	Internal        Code = "internal"        // 500: an error in Muster; the log contains the cause
 )
 
+// ErrorKind singles out an error that clients react to, where its Code says too little.
+type ErrorKind string
+
+// The kinds of errors.
+const (
+	KindOneTimeCode   ErrorKind = "one_time_code"  // the password is right, but the one-time code is missing or wrong
+	KindNeedsApproval ErrorKind = "needs_approval" // a session on the host has to be approved first
+	KindOverridable   ErrorKind = "overridable"    // the subject is the number of a revision that may be overridden
+	KindNoHost        ErrorKind = "no_host"        // the subject is the name of a host that was not found
+	KindNoSetting     ErrorKind = "no_setting"     // the subject is the key of a setting that was not found
+)
+
 // Error is an error with a code and messages for users. Each message says what to change.
 type Error struct {
 	Code     Code
@@ -49,6 +62,21 @@ type Error struct {
 	Paths []string
 	// RetryAfter is how long a client should wait after Unavailable; 0: unknown.
 	RetryAfter time.Duration
+
+	Kind    ErrorKind // "" for most errors
+	Subject string    // see the kinds
+}
+
+// WithKind sets the error's kind and subject, and returns the error.
+func (e *Error) WithKind(kind ErrorKind, subject string) *Error {
+	e.Kind = kind
+	e.Subject = subject
+	return e
+}
+
+// Overridable marks a refusal that the caller can override by naming a revision, and returns the error.
+func (e *Error) Overridable(revision int) *Error {
+	return e.WithKind(KindOverridable, strconv.Itoa(revision))
 }
 
 // Error joins the messages and the cause.
@@ -96,7 +124,21 @@ func CodeOf(err error) Code {
 	return Internal
 }
 
+// KindOf returns the kind and subject of the first *Error in the chain of err, if there is one.
+func KindOf(err error) (kind ErrorKind, subject string) {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.Kind, e.Subject
+	}
+
+	return "", ""
+}
+
 // NameTaken returns the Conflict for a name that is in use.
 func NameTaken(kind, name string) *Error {
 	return Errorf(Conflict, "the %s name %q is taken already: choose another", kind, name)
+}
+
+// SettingNotFound returns the NotFound error for a key that a level has no setting for.
+func SettingNotFound(key string) *Error {
+	return Errorf(NotFound, "setting %q not found", key).WithKind(KindNoSetting, key)
 }

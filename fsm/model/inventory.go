@@ -64,10 +64,12 @@ type DocumentRow struct {
 	OrgID   string          `json:"orgId"`
 	HostID  string          `json:"hostId"`
 	Command string          `json:"command"`
-	Latest  DocumentVersion `json:"latest,omitzero"`   // zero if the command has always failed
-	Checked Execution       `json:"checked"`           // the last execution
-	Error   string          `json:"error,omitempty"`   // error from the last execution
-	History string          `json:"history,omitempty"` // id of its DocumentHistory, from the second version on
+	Latest  DocumentVersion `json:"latest,omitzero"` // zero if the command has always failed
+	Checked Execution       `json:"checked"`         // the last execution
+	Error   string          `json:"error,omitempty"` // error from the last execution
+	// Outdated is true if Error only says that the package index has become too old since then.
+	Outdated bool   `json:"outdated,omitempty"`
+	History  string `json:"history,omitempty"` // id of its DocumentHistory, from the second version on
 	// Logged is the digest of the missing security updates that were last added to the host's history. Only the document
 	// "updates" has one.
 	Logged string `json:"logged,omitempty"`

@@ -121,6 +121,8 @@ type PlanChange struct {
 	Risk string `json:"risk,omitempty"`
 	// Warnings name the resources that other applications of the host describe differently.
 	Warnings []string `json:"warnings,omitempty"`
+	// Conflict is the first of the warnings that says that two applications would undo each other, or "".
+	Conflict string `json:"-"`
 	// Planned has the same tasks as the agent would get them; nil if there is no machine yet.
 	Planned []Task `json:"-"`
 }
@@ -156,6 +158,10 @@ type PlanTask struct {
 	HidesSecret bool `json:"-"`
 	// DiffersOnMachine is set if the machine's file may not be the version that Diff starts from.
 	DiffersOnMachine bool `json:"-"`
+	// ContentDrifted is set if the agent has reported that the file's content differs.
+	ContentDrifted bool `json:"-"`
+	// Warning is the agent's warning, with which Note starts.
+	Warning string `json:"-"`
 }
 
 // The values of PlanTask.Effect for a resource that is applied.

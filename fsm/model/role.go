@@ -109,6 +109,8 @@ type MembershipRow struct {
 	Kept    []string `json:"kept,omitempty"`
 	AppIDs  []string `json:"appIds,omitempty"`  // the applications that Roles give, in the order of installation
 	Problem string   `json:"problem,omitempty"` // why the host lacks a role that it matches, or the reverse
+	// LacksAgent is true if the problem is that a role has applications, and the host has no agent.
+	LacksAgent bool `json:"lacksAgent,omitempty"`
 }
 
 // Table names the table of memberships.

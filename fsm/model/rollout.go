@@ -97,14 +97,15 @@ type RolloutRow struct {
 	Reverts    bool   `json:"reverts,omitempty"`
 	ReplacedBy string `json:"replacedBy,omitempty"`
 
-	Active   bool         `json:"active,omitempty"`   // the leader has work to do for it
-	Halt     RolloutState `json:"halt,omitempty"`     // paused, stopped, or canceled while hosts remain
-	Reason   string       `json:"reason,omitempty"`   // why it stopped
-	Outcome  RolloutState `json:"outcome,omitempty"`  // canceled, reverted or replaced; otherwise its hosts decide
-	Wave     int          `json:"wave,omitempty"`     // number of the current wave, from 1
-	WaveSize int          `json:"waveSize,omitempty"` // hosts in it
-	Accepted int          `json:"accepted,omitempty"` // failures up to this wave no longer stop it
-	Attempt  int          `json:"attempt,omitempty"`  // counts the requests to retry
+	Active    bool         `json:"active,omitempty"`    // the leader has work to do for it
+	Halt      RolloutState `json:"halt,omitempty"`      // paused, stopped, or canceled while hosts remain
+	Reason    string       `json:"reason,omitempty"`    // why it stopped
+	StopCause StopCause    `json:"stopCause,omitempty"` // see StoppedBy
+	Outcome   RolloutState `json:"outcome,omitempty"`   // canceled, reverted or replaced; otherwise its hosts decide
+	Wave      int          `json:"wave,omitempty"`      // number of the current wave, from 1
+	WaveSize  int          `json:"waveSize,omitempty"`  // hosts in it
+	Accepted  int          `json:"accepted,omitempty"`  // failures up to this wave no longer stop it
+	Attempt   int          `json:"attempt,omitempty"`   // counts the requests to retry
 
 	// Concurrency is how many of its hosts may work at the same time. Each order passes it on to the agent.
 	Concurrency int `json:"concurrency,omitempty"`
@@ -356,21 +357,22 @@ type RolloutCounts struct {
 
 // RolloutHost is the progress of one host in a rollout.
 type RolloutHost struct {
-	UUID        string       `json:"uuid"`
-	Environment string       `json:"environment"`
-	Host        string       `json:"host"`
-	State       RolloutState `json:"state"`
-	Wave        int          `json:"wave,omitempty"` // number of its wave
-	Started     string       `json:"started,omitempty"`
-	Ended       string       `json:"ended,omitempty"`
-	Changes     []int        `json:"changes"`        // numbers of its changes
-	Step        string       `json:"step,omitempty"` // the running or failed one
-	Error       string       `json:"error,omitempty"`
-	Failure     *Failure     `json:"failure,omitempty"` // set if a task failed, for as long as its change is stored
-	Reason      string       `json:"reason,omitempty"`  // why it waits, or was skipped or canceled
-	Check       CheckState   `json:"check,omitempty"`   // progress of the health check and soak
-	Offline     bool         `json:"offline,omitempty"` // it has not finished, and its agent is disconnected
-	RetryAt     string       `json:"retryAt,omitempty"` // earliest time of the automatic retry of its failed change
+	UUID          string       `json:"uuid"`
+	Environment   string       `json:"environment"`
+	Host          string       `json:"host"`
+	State         RolloutState `json:"state"`
+	Wave          int          `json:"wave,omitempty"` // number of its wave
+	Started       string       `json:"started,omitempty"`
+	Ended         string       `json:"ended,omitempty"`
+	Changes       []int        `json:"changes"`        // numbers of its changes
+	Step          string       `json:"step,omitempty"` // the running or failed one
+	Error         string       `json:"error,omitempty"`
+	Failure       *Failure     `json:"failure,omitempty"` // set if a task failed, for as long as its change is stored
+	Reason        string       `json:"reason,omitempty"`  // why it waits, or was skipped or canceled
+	Check         CheckState   `json:"check,omitempty"`   // progress of the health check and soak
+	Offline       bool         `json:"offline,omitempty"` // it has not finished, and its agent is disconnected
+	ChangeDeleted bool         `json:"-"`                 // it has failed in a change that no longer exists
+	RetryAt       string       `json:"retryAt,omitempty"` // earliest time of the automatic retry of its failed change
 	// Effects says what a host that has succeeded has changed. It is present only on request, and only if the host has
 	// run tasks and the caller may see its secrets.
 	Effects *HostEffects `json:"effects,omitempty"`
@@ -427,3 +429,25 @@ const (
 	RebootPending RebootOutcome = "pending"
 	RebootFailed  RebootOutcome = "failed"
 )
+
+// StopCause tells apart the stops of a rollout that a person resolves in different ways.
+type StopCause string
+
+// The causes of a stop.
+const (
+	StopFailure   StopCause = ""          // a host or an earlier rollout has failed
+	StopUnlisting StopCause = "unlisting" // a leaving host is still in use
+	StopPlan      StopCause = "plan"      // a host no longer matches the reviewed plan
+)
+
+// Stop stops the rollout. reason explains the cause to users.
+func (r *RolloutRow) Stop(cause StopCause, reason string) {
+	r.Halt = RolloutStopped
+	r.StopCause = cause
+	r.Reason = reason
+}
+
+// StoppedBy reports whether the rollout is stopped, and for this cause.
+func (r *RolloutRow) StoppedBy(cause StopCause) bool {
+	return r.Halt == RolloutStopped && r.StopCause == cause
+}

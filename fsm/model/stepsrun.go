@@ -116,6 +116,8 @@ type Progress struct {
 	State    RolloutState `json:"state"`            // more precise than the status; not in ComodIT's contract
 	Reason   string       `json:"reason,omitempty"` // why it waits, has stopped or was left out
 	Error    string       `json:"error,omitempty"`
+	// AwaitsWindow is true if it can't begin until a maintenance window opens.
+	AwaitsWindow bool `json:"awaitsWindow,omitempty"`
 }
 
 // HostQueue is a host in a run of a workflow.

@@ -73,6 +73,7 @@ type LastChange struct {
 	Time        string `json:"time"`
 	Actor       string `json:"actor,omitempty"`
 	Result      string `json:"result" enum:"pending,running,succeeded,failed"` // pending, running, succeeded or failed
+	Installs    bool   `json:"installs,omitempty"`                             // it installs an application
 }
 
 // EventHostState is the kind of the event that reports a new summary of a host.

@@ -92,7 +92,7 @@ func (m *fakeMachine) RebootReasons() []string {
 func (*fakeMachine) PackagesStamp() string                         { return "" }
 func (*fakeMachine) Plugins() fs.FS                                { return fstest.MapFS{} }
 func (*fakeMachine) SetDeclared(func() map[string]json.RawMessage) {}
-func (*fakeMachine) Verify(context.Context) (string, error)        { return "", nil }
+func (*fakeMachine) Verify(context.Context) (bool, error)          { return true, nil }
 func (*fakeMachine) Reboot(context.Context) error                  { return errors.ErrUnsupported }
 func (*fakeMachine) WaitForBoot(context.Context)                   {}
 func (*fakeMachine) Execute(context.Context, []string) (sys.Result, error) {

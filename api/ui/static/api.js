@@ -40,12 +40,14 @@ export const writes = signal(0);
 
 /** ApiError is a refused request. Its status is 0 if no answer came. */
 export class ApiError extends Error {
-  constructor(status, messages, headers = new Headers(), code = "", paths = []) {
+  constructor(status, messages, headers = new Headers(), { code = "", paths = [], kind, subject } = {}) {
     super(messages.join("; "));
     this.status = status;
     this.messages = messages;
     this.paths = paths;
     this.code = code;
+    this.kind = kind;
+    this.subject = subject;
     this.requestId = headers.get("X-Request-Id");
     this.retryAfter = Number(headers.get("Retry-After"));
     this.temporary = [0, 429, 502, 503, 504].includes(status);
@@ -158,9 +160,9 @@ async function sendOnce({ method = "GET", path, query, body, etag, headers, as, 
   const { status } = response;
   const isJSON = data && /[/+]json/.test(response.headers.get("Content-Type"));
   if (status >= 400) {
-    const { error, code, paths } = (isJSON && JSON.parse(data)) || {};
+    const { error, ...details } = (isJSON && JSON.parse(data)) || {};
     const messages = Array.isArray(error) ? error : [`the server responded with status ${status}`];
-    throw new ApiError(status, messages, response.headers, code, paths);
+    throw new ApiError(status, messages, response.headers, details);
   }
   if (typeof as === "function" && data) data = as(data);
   else if (isJSON && !as) data = parseJSON(data);

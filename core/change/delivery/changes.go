@@ -106,8 +106,11 @@ func storeDraft(tx *state.Tx, host *model.HostRow, change *model.Change, draft p
 	change.Description = draft.Description
 	change.Tasks = draft.Tasks
 	change.Retries = draft.Retries
+	change.Attempt = draft.Attempt
+	change.FirstDescription = draft.FirstDescription
 	change.Installs = draft.Installs
 	change.Warnings = draft.Warnings
+	change.Conflict = draft.Conflict
 	change.Waits = initialWait(tx.Untracked(), host, change)
 	change.Once = agents.OnceCommands(tx, host, draft.Tasks)
 	if err := state.Put(tx, counter); err != nil {

@@ -104,6 +104,7 @@ func (p *membershipPlanner) next(host *model.HostRow, cause roleCause) (old, nex
 	// An agentless host cannot join roles that assign applications.
 	next.Problem = instances.RoleConflictReason(p.r, host, roles)
 	if next.Problem != "" {
+		next.LacksAgent = true
 		roles = slices.DeleteFunc(roles, func(role *model.RoleRow) bool { return len(role.AppIDs) > 0 && isNew(role) })
 	}
 
@@ -113,6 +114,7 @@ func (p *membershipPlanner) next(host *model.HostRow, cause roleCause) (old, nex
 		retained := slices.DeleteFunc(lookup.Roles(p.r, old.Kept), cause.removes)
 		if conflict := p.conflict(append(retained, roles...)); conflict != "" {
 			next.Problem = conflict
+			next.LacksAgent = false
 			roles = slices.DeleteFunc(roles, isNew)
 		}
 	}
@@ -245,9 +247,9 @@ func (e *RoleConflictError) Unwrap() error { return e.named }
 func (e *RoleConflictError) WithoutHost() error { return e.anonymous }
 
 // errRoleConflict turns the problem of a host's membership into a Conflict that says how to solve it.
-func errRoleConflict(r state.Reader, h *model.HostRow, conflict string) error {
+func errRoleConflict(r state.Reader, h *model.HostRow, conflict string, lacksAgent bool) error {
 	describe := func(host string) error {
-		if strings.HasSuffix(conflict, model.NoAgent) {
+		if lacksAgent {
 			return model.Errorf(model.Conflict, "host %s: %s: leave it out of the role's selector, for example by a label",
 				host, conflict)
 		}
@@ -303,7 +305,7 @@ func checkRoleConflicts(tx *state.Tx, w *write) error {
 
 		_, next := memberships.next(host, causeOfWrite(earlier, id))
 		if next.Problem != "" && next.Problem != lookup.Membership(earlier, id).Problem {
-			return errRoleConflict(r, host, next.Problem)
+			return errRoleConflict(r, host, next.Problem, next.LacksAgent)
 		}
 	}
 

@@ -330,8 +330,7 @@ func tryOnNewMachine(r state.Reader, ro *model.RolloutRow, other *model.Unreleas
 		}
 	}
 
-	ro.Halt = model.RolloutStopped
-	ro.Reason = "it has joined a stopped rollout, and no host that failed there is left to try it"
+	ro.Stop(model.StopFailure, "it has joined a stopped rollout, and no host that failed there is left to try it")
 }
 
 // mustStayStopped reports whether ro, by joining the rollout of other, would send the values that have stopped it to a

@@ -141,7 +141,7 @@ func checkNoCommonHost(r state.Reader, a, b *model.RoleRow) error {
 
 	for _, m := range state.List[model.MembershipRow](r, model.MembersOf(a.ID)) {
 		if h, ok := state.Get[model.HostRow](r, m.HostID); ok && slices.Contains(m.Roles, b.ID) {
-			return errRoleConflict(r, h, conflict)
+			return errRoleConflict(r, h, conflict, false)
 		}
 	}
 

@@ -56,7 +56,7 @@ func isExempt(r state.Reader, host *model.HostRow, person string) bool {
 
 func errSessionNeedsApproval(reason string) error {
 	return model.Errorf(model.Forbidden, "a session on this host needs approval, because %s: "+
-		"ask with muster session request. The approval is valid for an hour", reason)
+		"ask with muster session request. The approval is valid for an hour", reason).WithKind(model.KindNeedsApproval, "")
 }
 
 // CheckSession returns a Forbidden error if an actor may not continue a session on a host. That is the case once its

@@ -200,8 +200,8 @@ func knownFailure(tx *state.Tx, hostID string, see resolve.See) string {
 			continue
 		}
 
-		if i := slices.IndexFunc(c.Warnings, plan.IsConflict); i >= 0 {
-			return c.Warnings[i]
+		if c.Conflict != "" {
+			return c.Conflict
 		}
 
 		for _, t := range lookup.WithTasks(tx, c).Tasks {
@@ -402,6 +402,7 @@ func planInstallation(tx *state.Tx, host *model.HostRow, machine *model.MachineR
 				Tasks:       draft.Tasks,
 				Secrets:     draft.Secrets,
 				Warnings:    draft.Warnings,
+				Conflict:    draft.Conflict,
 			})
 		}
 	}
@@ -462,8 +463,8 @@ func addUninstalls(out *model.Plan, place hostPlace, applications []string) {
 func refuseConflicts(out *model.Plan) {
 	for _, group := range GroupHosts(out.Hosts) {
 		for _, change := range group.Changes {
-			if i := slices.IndexFunc(change.Warnings, plan.IsConflict); i >= 0 {
-				out.Refused = append(out.Refused, model.PlanGroup{Reason: change.Warnings[i], Hosts: group.Hosts})
+			if change.Conflict != "" {
+				out.Refused = append(out.Refused, model.PlanGroup{Reason: change.Conflict, Hosts: group.Hosts})
 			}
 		}
 	}

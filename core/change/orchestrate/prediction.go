@@ -191,7 +191,8 @@ func (q *Inquiry) Record(predictions []Prediction) {
 		task := q.planned[i]
 		shown := q.shown[i]
 		if p.Warning != "" {
-			shown.Note = strings.TrimSuffix(model.PlainText(p.Warning)+"; "+shown.Note, "; ")
+			shown.Warning = model.PlainText(p.Warning)
+			shown.Note = strings.TrimSuffix(shown.Warning+"; "+shown.Note, "; ")
 		}
 
 		// The agent only stores a command with once, and cannot know whether the server will have it run. An error that the

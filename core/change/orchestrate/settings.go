@@ -348,7 +348,7 @@ func UpdateSetting(
 
 	old, ok := state.Get[model.SettingRow](tx, model.SettingKey(owner.ID, key))
 	if !ok {
-		return model.Setting{}, model.Errorf(model.NotFound, "setting %q not found", key)
+		return model.Setting{}, model.SettingNotFound(key)
 	}
 
 	sent, err := model.Decode[model.Setting](patch)
@@ -402,7 +402,7 @@ func DeleteSetting(tx *state.Tx, o model.Owner, key string, t delivery.Trigger) 
 	}
 
 	if _, ok := state.Get[model.SettingRow](tx, model.SettingKey(o.ID, key)); !ok {
-		return model.Errorf(model.NotFound, "setting %q not found", key)
+		return model.SettingNotFound(key)
 	}
 
 	return writeSettings(tx, o, []string{key}, t, func() error {

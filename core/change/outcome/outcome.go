@@ -53,6 +53,7 @@ type cause struct {
 	// The names of the hosts go between these two parts of the message.
 	before, after string
 	next          string
+	unfixed       bool // a vulnerability may remain
 }
 
 // finding is a cause with its hosts.
@@ -188,6 +189,7 @@ func (f *finding) reason() model.OutcomeReason {
 		State:   f.state,
 		Message: strings.TrimSuffix(f.before+model.SomeNames(hosts)+f.after+": "+f.detail, ": "),
 		Next:    strings.Replace(f.next, hostArgument, argument, 1),
+		Unfixed: f.unfixed,
 	}
 }
 

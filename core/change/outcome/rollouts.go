@@ -65,7 +65,9 @@ func (j *judge) judgeProgress(
 	}
 
 	for _, conflict := range p.Conflicts {
-		j.add(failed("not in the desired state: ", ""), conflict.Error, conflict.Environment+"/"+conflict.Host)
+		c := failed("not in the desired state: ", "")
+		c.unfixed = conflict.Unfixed
+		j.add(c, conflict.Error, conflict.Environment+"/"+conflict.Host)
 	}
 
 	for _, missed := range p.Missed {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
@@ -137,10 +136,13 @@ func planTasks(r revision.View, installation *model.InstallationRow, description
 // not released (removed or restored), and one that is no longer declared is not applied.
 func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrupted bool) Draft {
 	draft := Draft{
-		Description: nextAttempt(old.Description),
-		Contents:    map[int][]byte{},
-		Retries:     old.ID,
+		Contents:         map[int][]byte{},
+		Retries:          old.ID,
+		Attempt:          max(old.Attempt, 1) + 1,
+		FirstDescription: cmp.Or(old.FirstDescription, old.Description),
 	}
+
+	draft.Description = draft.describeAttempt()
 
 	for _, appID := range appliedRow(r, host.ID).Unfinished {
 		if slices.Contains(old.Installs, appID) {
@@ -202,11 +204,13 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 	return draft
 }
 
-// nextAttempt returns the description for the retry of a change, such as "Apply site shop (attempt 3)".
-func nextAttempt(description string) string {
-	first, rest, _ := strings.Cut(description, " (attempt ")
-	number, _ := strconv.Atoi(strings.TrimSuffix(rest, ")")) // the first attempt has none
-	return fmt.Sprintf("%s (attempt %d)", first, max(number, 1)+1)
+// describeAttempt returns the description for the retry of a change, such as "Apply site shop (attempt 3)".
+func (d *Draft) describeAttempt() string {
+	if d.Attempt == 0 {
+		return d.FirstDescription
+	}
+
+	return fmt.Sprintf("%s (attempt %d)", d.FirstDescription, d.Attempt)
 }
 
 // addNewReactions adds the actions that the resources in the retry of a change notify now, and didn't when that change

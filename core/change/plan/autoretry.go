@@ -3,7 +3,6 @@ package plan
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
@@ -61,7 +60,6 @@ func AutoRetry(r revision.View, host *model.HostRow, old *model.Change) (Draft, 
 	isOpen := ownsFailure(r, old)
 	planned := map[string]model.Task{}
 	rest := *old
-	rest.Description, _, _ = strings.Cut(old.Description, autoRetrySuffix)
 	rest.Tasks = slices.Clone(old.Tasks)
 	for i := range rest.Tasks {
 		task := &rest.Tasks[i]
@@ -72,8 +70,8 @@ func AutoRetry(r revision.View, host *model.HostRow, old *model.Change) (Draft, 
 	}
 
 	draft := Retry(r, host, &rest, false)
-	draft.Description = fmt.Sprintf("%s%s%d of %d)",
-		rest.Description, autoRetrySuffix, old.AutoRetry+1, retry.Limit)
+	draft.Attempt = old.Attempt // automatic retries have their own count
+	draft.Description = fmt.Sprintf("%s (automatic retry %d of %d)", draft.describeAttempt(), old.AutoRetry+1, retry.Limit)
 	for i := range draft.Tasks {
 		if task := &draft.Tasks[i]; task.Verb == VerbApply && !isSameWork(planned[doneKey(task)], task) {
 			return Draft{}, false
@@ -82,9 +80,6 @@ func AutoRetry(r revision.View, host *model.HostRow, old *model.Change) (Draft, 
 
 	return draft, doneKeys(draft.Tasks)[doneKey(retry.Task)]
 }
-
-// autoRetrySuffix starts what AutoRetry appends to a description.
-const autoRetrySuffix = " (automatic retry "
 
 // isSameWork reports whether a task that was planned again would do what it was first planned to do.
 func isSameWork(first model.Task, again *model.Task) bool {

@@ -49,17 +49,6 @@ func indexOf(r state.Reader, app *model.ApplicationRow) resourceIndex {
 	})
 }
 
-// The beginnings of the warnings from planner.conflicts.
-const (
-	conflictPrefix = "applications "
-	overlapPrefix  = "in the applications "
-)
-
-// IsConflict reports whether a change's warning says that two applications of the host would undo each other.
-func IsConflict(warning string) bool {
-	return strings.HasPrefix(warning, conflictPrefix) || strings.HasPrefix(warning, overlapPrefix)
-}
-
 // conflicts returns warnings about resources in the draft that another application on the host declares differently, so
 // that each would undo the other. Its reads are untracked, because a warning is not worth retrying a transaction.
 func (p *planner) conflicts() []string {
@@ -86,7 +75,7 @@ func (p *planner) conflicts() []string {
 		// applications declare.
 		overlap := cmp.Or(own.Overlap(index.footprint), index.footprint.Overlap(own))
 		if overlap != "" && len(found.warnings) < maxConflicts {
-			warning := overlapPrefix + sortedNames(p.app, other.app) + ", " + overlap
+			warning := "in the applications " + sortedNames(p.app, other.app) + ", " + overlap
 			found.warnings = append(found.warnings, model.PlainText(warning))
 		}
 
@@ -106,7 +95,7 @@ type conflictList struct {
 // compareTasks adds a warning for each task in p's draft that contradicts the application of other, whose resources are
 // in index.
 func (l *conflictList) compareTasks(p, other *planner, index resourceIndex) {
-	const format = conflictPrefix + "%s describe %.200s differently, so each undoes the other: describe it in one of them"
+	const format = "applications %s describe %.200s differently, so each undoes the other: describe it in one of them"
 	for i := range p.draft.Tasks {
 		t := &p.draft.Tasks[i]
 		if t.Verb != VerbApply || t.Origin.Application != p.app.Name || len(l.warnings) == maxConflicts {

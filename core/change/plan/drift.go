@@ -70,12 +70,20 @@ func IneffectiveReason(c *model.DriftRow) string {
 func DescribeDrift(c *model.DriftRow, key string) (model.Sync, string) {
 	kind := model.SyncDrifted
 	words := cmp.Or(strings.Join(Differences(c), ", "), "it differs")
-	if why, ok := strings.CutPrefix(words, cannotBeChecked); ok {
+	if expects(c, "error") {
 		kind = model.SyncUnchecked
-		words = cannotBeChecked + strings.TrimPrefix(why, resourcetype.Noun(c.Type)+" "+key+": ")
+
+		// The agent's error names the resource, and so does the title.
+		words = strings.Replace(words, cannotBeChecked+resourcetype.Noun(c.Type)+" "+key+": ", cannotBeChecked, 1)
 	}
 
 	return kind, model.PlainText(ResourceTitle(c.Type, key) + ": " + words)
+}
+
+// expects reports whether an attribute is among the Differences of a drift record.
+func expects(drift *model.DriftRow, attribute string) bool {
+	var want map[string]json.RawMessage
+	return json.Unmarshal(drift.Expected, &want) == nil && want[attribute] != nil && IneffectiveReason(drift) == ""
 }
 
 const cannotBeChecked = "cannot be checked: "
@@ -118,7 +126,7 @@ func describeDifference(key string, want, found any) string {
 		// The agent describes the difference itself. Show up to 1,000 characters of that on one line.
 		return strings.Join(strings.Fields(fmt.Sprintf("%.1000v", found)), " ")
 	case "content":
-		return ContentDiffers
+		return "content differs"
 	case "password":
 		return "the password differs"
 	}
@@ -175,9 +183,6 @@ func linesOf(text any) (lines []any) {
 	return lines
 }
 
-// ContentDiffers is the text in Differences for the content of a file.
-const ContentDiffers = "content differs"
-
 // driftValue formats a decoded JSON value for a drift message. It hides credentials in URLs, truncates the result to
 // maxDriftValue characters, and returns "none" for an empty value.
 func driftValue(v any) string {
@@ -211,17 +216,13 @@ func driftValue(v any) string {
 	return text
 }
 
-// drift describes the drift that the agent has reported for a task's resource, or returns "" if there is none.
-func (o *HostPlan) drift(t *model.Task) string {
+// drift returns the drift that the agent has reported for a task's resource, if any.
+func (o *HostPlan) drift(t *model.Task) (*model.DriftRow, bool) {
 	app, err := lookup.ByName[model.ApplicationRow](o.Before, o.Host.OrgID, t.Origin.Application)
 	if err != nil {
-		return ""
+		return nil, false
 	}
 
 	row := model.DriftRow{HostID: o.Host.ID, AppID: app.ID, Type: t.Origin.Type, Name: t.Origin.Name}
-	if c, ok := state.Get[model.DriftRow](o.Before, row.Key()); ok {
-		return strings.Join(Differences(c), ", ")
-	}
-
-	return ""
+	return state.Get[model.DriftRow](o.Before, row.Key())
 }

@@ -154,6 +154,7 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 		Description: c.Description,
 		Tasks:       []model.PlanTask{},
 		Warnings:    slices.Concat(c.Warnings, tagWarnings(c.Tasks), o.rebootWarnings(c.Tasks)),
+		Conflict:    c.Conflict,
 		Risk:        describeRisk(c.Tasks),
 	}
 
@@ -211,7 +212,11 @@ func (o *HostPlan) describeTask(change *model.Change, task *model.Task) model.Pl
 		doc.Diff = patchDetails(task)
 	}
 
-	doc.Drift = o.drift(task)
+	if row, ok := o.drift(task); ok {
+		doc.Drift = strings.Join(Differences(row), ", ")
+		doc.ContentDrifted = expects(row, "content")
+	}
+
 	if doc.Error != "" && o.NewMachine {
 		doc.Note = o.unknownProperties()
 	}

@@ -98,6 +98,11 @@ func VersionsOf(latest state.Reader, orgID, hostID, appName, file string, see re
 	return versions, nil
 }
 
+// ShowsDrift reports whether Diff with the same arguments leads to the machine's file, instead of starting from it.
+func (v *FileVersions) ShowsDrift(onMachine []byte, missing, repair bool) bool {
+	return !repair && v.applied.exists && (missing || !bytes.Equal(onMachine, v.applied.content))
+}
+
 // Diff compares onMachine, the file's content on the machine, with the stored versions. missing says that the machine
 // has no such file. It returns a unified diff with secrets masked and the number of differing lines, or a note that
 // says why there is no diff.
@@ -108,7 +113,7 @@ func (v *FileVersions) Diff(onMachine []byte, missing, repair bool) (diff string
 	from := version{"on the machine", onMachine, !missing}
 	to := v.desired
 	switch {
-	case !repair && v.applied.exists && (missing || !bytes.Equal(onMachine, v.applied.content)):
+	case v.ShowsDrift(onMachine, missing, repair):
 		to = from
 		from = v.applied
 	case !to.exists:

@@ -61,6 +61,7 @@ func (d *Draft) append(other Draft, keep func(*model.Task) bool) {
 
 	d.Secrets = model.AddOwners(d.Secrets, other.Secrets)
 	d.Warnings = model.Union(d.Warnings, other.Warnings)
+	d.Conflict = cmp.Or(d.Conflict, other.Conflict)
 	d.Installs = model.Union(d.Installs, other.Installs)
 	d.Retries = cmp.Or(other.Retries, d.Retries)
 }

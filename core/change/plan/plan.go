@@ -37,7 +37,12 @@ type Draft struct {
 	Retries   string            // id of the change that it retries
 	Secrets   []model.Owner     // owners of the secrets that the renderings read
 	Warnings  []string          // about resources that other applications describe differently
+	Conflict  string            // the first of the warnings that is about two applications that would undo each other
 	templates map[string]string // what files and entries are rendered from, by doneKey; "": nothing was uploaded
+
+	// For a retry, see the fields of model.Change with these names.
+	Attempt          int
+	FirstDescription string
 
 	rendersOthers bool // it depends on the values of another application, and not only on what that one declares
 }
@@ -149,7 +154,7 @@ func Install(r revision.View, installation *model.InstallationRow) Draft {
 
 	// An application that returns to the host may still have due triggers, which would keep the host out of sync.
 	p.handle(p.dueTriggers()...)
-	p.draft.Warnings = p.warnings()
+	p.addWarnings()
 	p.addReactions()
 	return p.draft
 }

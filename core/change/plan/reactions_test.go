@@ -84,7 +84,7 @@ func (w adapting) finishWithChanges(last model.TaskOutcome) {
 		}
 
 		change.Tasks[len(change.Tasks)-1].Outcome = last
-		change.Tasks[len(change.Tasks)-1].Changed = last == model.TaskOK
+		change.Tasks[len(change.Tasks)-1].Changed = last == model.OutcomeOK
 		change.Done = true
 		return agents.PutChange(tx, change)
 	})

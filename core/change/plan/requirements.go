@@ -68,12 +68,17 @@ func checkFollowers(r revision.View, host *model.HostRow, expanded *model.Applic
 	return nil
 }
 
-// warnings returns the current application's conflicts with other applications, and the warnings that it declares.
-func (p *planner) warnings() []string {
+// addWarnings gives the draft the current application's conflicts with other applications, and the warnings that the
+// application declares.
+func (p *planner) addWarnings() {
 	all := p.conflicts()
+	if len(all) > 0 {
+		p.draft.Conflict = all[0]
+	}
+
 	for _, warning := range p.app.Document.Warnings {
 		all = append(all, model.PlainText("application "+p.app.Name+": "+warning.Text))
 	}
 
-	return all
+	p.draft.Warnings = all
 }

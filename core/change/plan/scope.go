@@ -319,8 +319,7 @@ func (p *planner) difference(
 	removal.finishEdit()
 	if len(out.Tasks) > 0 {
 		out.templates = after.templates
-
-		out.Warnings = p.warnings()
+		p.addWarnings()
 	}
 }
 

@@ -138,7 +138,7 @@ func (e edit) settingsDraft() Draft {
 	slices.Sort(causes)
 	p.draft.Description = what + " application " + p.app.Name + ": " +
 		strings.Join(slices.Compact(causes), ", ") + " changed"
-	p.draft.Warnings = p.warnings()
+	p.addWarnings()
 
 	return p.draft
 }

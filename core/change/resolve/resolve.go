@@ -539,7 +539,7 @@ func Origin(r state.Reader, orgID, hostID, appName, key string) (model.OriginSet
 	e, ok := c.Get(r, key)
 	if !ok {
 		return model.OriginSetting{}, model.Errorf(model.NotFound, "setting %q has no value for application %q on this host",
-			key, appName)
+			key, appName).WithKind(model.KindNoSetting, key)
 	}
 
 	secrecy := NewMarks(r, orgID).Secrecy(c, key)

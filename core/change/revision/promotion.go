@@ -143,11 +143,12 @@ func (p Promotion) CheckKeepsHotfixes(r state.Reader, source string, override []
 			return model.Errorf(model.Conflict, "this would replace hotfix %d (%s). The promotion omits revision %d, "+
 				"which changes the same and may be the merge of that fix: promote that revision too. "+
 				"Add --override %[1]d only if the earlier revisions include the whole fix",
-				number, what, index.Number(merge.ID))
+				number, what, index.Number(merge.ID)).Overridable(number)
 		}
 
 		return model.Errorf(model.Conflict, "this would replace hotfix %d (%s). Merge its commit, and apply that to %s "+
-			"first. To give up the hotfix, or if another commit has the whole fix, add --override %[1]d", number, what, source)
+			"first. To give up the hotfix, or if another commit has the whole fix, add --override %[1]d",
+			number, what, source).Overridable(number)
 	}
 
 	return nil

@@ -65,7 +65,7 @@ func (d Diff) CheckNoUndo(tx *state.Tx, all []*model.RevisionRow, override []int
 		}
 
 		return model.Errorf(model.Conflict, "%s. %s, or add --override %d to deliver it anyway",
-			returning.Text, remedy, returning.Number)
+			returning.Text, remedy, returning.Number).Overridable(returning.Number)
 	}
 
 	return nil

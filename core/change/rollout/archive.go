@@ -30,7 +30,7 @@ func (v Viewer) restoreDeleted(s status, rows []*model.RolloutHostRow, docs []mo
 		}
 
 		lacksPatching := s.mayPatch() && len(agents.ChangesOf(v.State, row)) < len(row.Changes)
-		if lacksPatching || docs[i].Error == deletedFailure {
+		if lacksPatching || docs[i].ChangeDeleted {
 			withoutChanges.docs[row.HostID] = &docs[i]
 		}
 	}
@@ -84,9 +84,10 @@ func (a archive) restoreResults() {
 			}
 
 			doc.Reboot = cmp.Or(doc.Reboot, rec.Reboot)
-			if doc.Error == deletedFailure && rec.Result == model.RolloutFailed {
+			if doc.ChangeDeleted && rec.Result == model.RolloutFailed {
 				doc.Step = rec.Step
 				doc.Error = rec.Error
+				doc.ChangeDeleted = false
 			}
 		})
 	}

@@ -15,10 +15,6 @@ import (
 // fixedWork stands in for the digest of a host whose work was determined earlier and cannot change.
 const fixedWork = "-"
 
-// differsFromPlan is the prefix of the reason of a rollout that stopped because a host no longer matches the reviewed
-// plan.
-const differsFromPlan = "the next host would get something other than the plan has shown: "
-
 // Digests returns, for every host that the dry run tx affects now or when a rollout reaches it, a digest of what the
 // host would receive. Comparing them shows whether a request still does what a reviewed plan showed.
 //
@@ -282,8 +278,7 @@ func (w World) stopsForPlan(tx *state.Tx, ro *model.RolloutRow, row *model.Rollo
 
 	differs, err := w.differs(tx.Before(), ro, row)
 	if differs { // the reason does not name the host, which some readers of the rollout may not see
-		ro.Reason = differsFromPlan + acceptHint(ro)
-		ro.Halt = model.RolloutStopped
+		ro.Stop(model.StopPlan, "the next host would get something other than the plan has shown: "+acceptHint(ro))
 	}
 
 	return differs, err

@@ -92,7 +92,7 @@ func isAway(r state.Reader, row *model.RolloutHostRow) bool {
 // because another application declares one of the resources differently, or because a vulnerability remains.
 func (v Viewer) conflicts(s status) (found []model.RolloutFailure) {
 	for _, row := range s.in(model.RolloutSucceeded) {
-		reason := v.conflictOf(s, row)
+		reason, unfixed := v.conflictOf(s, row)
 		if reason == "" {
 			continue
 		}
@@ -102,6 +102,7 @@ func (v Viewer) conflicts(s status) (found []model.RolloutFailure) {
 			Environment: lookup.EnvironmentName(v.State, envID),
 			Host:        name,
 			Error:       reason,
+			Unfixed:     unfixed,
 		})
 
 		if len(found) == maxFailures {
@@ -112,17 +113,18 @@ func (v Viewer) conflicts(s status) (found []model.RolloutFailure) {
 	return found
 }
 
-// conflictOf returns why a host that has succeeded lacks what the rollout was for, or "".
-func (v Viewer) conflictOf(s status, row *model.RolloutHostRow) string {
+// conflictOf returns why a host that has succeeded lacks what the rollout was for, or "". unfixed is true if the
+// reason is a vulnerability.
+func (v Viewer) conflictOf(s status, row *model.RolloutHostRow) (reason string, unfixed bool) {
 	mayFix := s.mayPatch() && (s.Action == nil || s.Action.CVE != "")
 	_, notApplied := state.Get[model.NotAppliedRow](v.State, row.HostID)
 	if !mayFix && !notApplied {
-		return ""
+		return "", false
 	}
 
 	for _, c := range agents.ChangesOf(v.State, row) {
 		if notApplied && len(c.Warnings) > 0 {
-			return c.Warnings[0]
+			return c.Warnings[0], false
 		}
 
 		if !mayFix {
@@ -130,11 +132,11 @@ func (v Viewer) conflictOf(s status, row *model.RolloutHostRow) string {
 		}
 
 		if reason := agents.UnfixedReason(lookup.WithTasks(v.State, c).Tasks); reason != "" {
-			return reason
+			return reason, true
 		}
 	}
 
-	return ""
+	return "", false
 }
 
 // maxCheckHistory is how many rollouts FailedChecks searches.

@@ -303,7 +303,7 @@ func (s status) resume(tx *state.Tx, ro *model.RolloutRow) error {
 // isStuck reports whether the order keeps hosts waiting until a person acts. A rollout that has stopped for another
 // reason is not stuck yet, so resuming it does not give up the order.
 func (s status) isStuck(r state.Reader) bool {
-	return (s.Halt == "" && s.stuckRole(r) != "") || (s.Reason == unlistingFailed && s.hasFailedUnlisting(r))
+	return (s.Halt == "" && s.stuckRole(r) != "") || (s.StoppedBy(model.StopUnlisting) && s.hasFailedUnlisting(r))
 }
 
 // stopWaitingForRecovery lets other hosts go before the unreachable ones that were failing the rollout's revisions.

@@ -336,10 +336,9 @@ func (v Viewer) openReason(all, s status, current model.RolloutState) string {
 		return runWaitReason(s.RolloutRow)
 	case s.Halt == model.RolloutCanceled || s.Outcome == model.RolloutCanceled:
 		return "canceled: hosts that have begun finish first"
-	case current == model.RolloutStopped && s.Reason == unlistingFailed:
+	case current == model.RolloutStopped && s.StoppedBy(model.StopUnlisting):
 		return s.Reason + ": repair it, or resume the rollout to continue anyway"
-	case current == model.RolloutStopped && s.Wave > 0 && !all.has(model.RolloutFailed) &&
-		!strings.HasPrefix(s.Reason, differsFromPlan):
+	case current == model.RolloutStopped && s.Wave > 0 && !all.has(model.RolloutFailed) && !s.StoppedBy(model.StopPlan):
 		return "its failed hosts are repaired: resume it"
 	case current == model.RolloutStopped || current == model.RolloutPaused:
 		return s.Reason
@@ -621,6 +620,7 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 	case row.State == model.RolloutFailed:
 		change, task := v.findStep(&doc, row, model.TaskError)
 		doc.Error = cmp.Or(row.Reason, task.Error, deletedFailure)
+		doc.ChangeDeleted = row.Reason == "" && change == nil
 		if change != nil {
 			doc.Failure = lookup.WithTasks(v.State, change).Failure(nil).For(v.See.Secrets)
 			doc.RetryAt = plan.RetryTime(v.State, change)
@@ -706,6 +706,7 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 			Host:        host.Host,
 			Waiting:     cmp.Or(host.Reason, "the platform is working on it"),
 			Step:        host.Step,
+			Offline:     host.Offline,
 		})
 	}
 

@@ -46,7 +46,7 @@ func (s status) checkPredecessors(r state.Reader, env *model.EnvironmentRow, ove
 
 			return model.Errorf(model.Conflict, "revision %d %s on %s/%s, and this promotion changes roles that come "+
 				"after that host: see muster rollout show %s. To promote anyway, add --override %[1]d",
-				number, problem, env.Name, host.Name, earlier.ID)
+				number, problem, env.Name, host.Name, earlier.ID).Overridable(number)
 		}
 	}
 

@@ -2,8 +2,8 @@ package rollout
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/core/change/delivery"
@@ -83,6 +83,24 @@ func CheckNothingWaits(r state.Reader, env *model.EnvironmentRow) error {
 //
 // A revision without waves is released before any host has tried it.
 func checkProven(r state.Reader, env *model.EnvironmentRow, p revision.Promotion, override []int) error {
+	d := doubtOf(r, env, p, override)
+	if d.problem == "" {
+		return nil
+	}
+
+	return model.Errorf(model.Conflict, "%s: see %s. To promote it anyway, add --override %d",
+		d.problem, d.command, d.revision).Overridable(d.revision)
+}
+
+// doubt says why a revision may not work.
+type doubt struct {
+	revision int
+	problem  string
+	command  string // shows the details
+}
+
+// doubtOf returns what checkProven objects to, or the zero value.
+func doubtOf(r state.Reader, env *model.EnvironmentRow, p revision.Promotion, override []int) doubt {
 	index := revision.NewIndex(r, env.OrgID)
 	passed := map[string]bool{} // hosts on which a later revision has succeeded, by ID
 	checked := map[string]bool{}
@@ -95,36 +113,35 @@ func checkProven(r state.Reader, env *model.EnvironmentRow, p revision.Promotion
 		checked[ro.ID] = true
 		number := index.Number(row.ID)
 		if problem := load(r, ro).problemIn(r, env, p, passed); problem != "" && !slices.Contains(override, number) {
-			return model.Errorf(model.Conflict, "revision %d %s: see muster rollout show %s. "+
-				"To promote it anyway, add --override %[1]d", number, problem, ro.ID)
+			return doubt{number, fmt.Sprintf("revision %d %s", number, problem), "muster rollout show " + ro.ID}
 		}
 	}
 
 	if len(p.Promotes) == 0 {
-		return nil
+		return doubt{}
 	}
 
 	newest := index.Number(p.Promotes[len(p.Promotes)-1].ID)
-	if outage := outageIn(r, env); outage != "" && !slices.Contains(override, newest) {
-		return model.Errorf(model.Conflict, "revision %d may not work, because %s. "+
-			"To promote it anyway, add --override %[1]d", newest, outage)
+	if outage, command := outageIn(r, env); outage != "" && !slices.Contains(override, newest) {
+		return doubt{newest, fmt.Sprintf("revision %d may not work, because %s", newest, outage), command}
 	}
 
-	return nil
+	return doubt{}
 }
 
-// outageIn names a service that is down or unhealthy on a managed host of an environment, or returns "".
-func outageIn(r state.Reader, env *model.EnvironmentRow) string {
+// outageIn names a service that is down or unhealthy on a managed host of an environment, or returns "". command
+// shows the details.
+func outageIn(r state.Reader, env *model.EnvironmentRow) (outage, command string) {
 	for _, host := range lookup.All[model.HostRow](r, env.ID) {
 		for _, drift := range state.List[model.DriftRow](r, model.DriftOf(host.ID)) {
 			if drift.IsOutage() && !host.Observed && toleranceReason(r, host, drift) == "" {
 				name := env.Name + "/" + host.Name
-				return drift.Title() + " is down or unhealthy on " + name + ": see muster drift list " + model.ShellWord(name)
+				return drift.Title() + " is down or unhealthy on " + name, "muster drift list " + model.ShellWord(name)
 			}
 		}
 	}
 
-	return ""
+	return "", ""
 }
 
 // problemIn says why a rollout does not prove that its revisions work in an environment, or returns "". passed has the
@@ -277,9 +294,7 @@ func (h History) describeTrack(env *model.EnvironmentRow) model.Track {
 	doc.Differences = len(p.Diff.Names())
 	doc.MayPromote = h.viewer.Grants.Throughout(env.ID).Has(model.PermEdit) && (len(p.Promotes) > 0 || doc.Differences > 0)
 	if source := revision.SourceEnvironment(r, id); source != nil && h.viewer.mayRead(source.ID, "") {
-		if err := checkProven(r, source, p, nil); err != nil {
-			doc.Blocked, _, _ = strings.Cut(err.Error(), ": see ")
-		}
+		doc.Blocked = doubtOf(r, source, p, nil).problem
 	}
 
 	return doc

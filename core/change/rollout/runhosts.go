@@ -42,7 +42,8 @@ func (v Viewer) hostQueues(visible status, withOperations bool) (queues []model.
 		}
 
 		hostDoc := v.host(visible, row)
-		if hostDoc.State == model.RolloutPending && visible.Halt == "" {
+		awaitsTurn := hostDoc.State == model.RolloutPending && visible.Halt == ""
+		if awaitsTurn {
 			hostDoc.Reason = cmp.Or(gates.waitReason(row), hostDoc.Reason)
 		}
 
@@ -58,6 +59,7 @@ func (v Viewer) hostQueues(visible status, withOperations bool) (queues []model.
 		}
 
 		queue.Reason = hostDoc.Reason
+		queue.AwaitsWindow = awaitsTurn && (gates.awaitsWindow(row) || gates.otherHostWaitReason() != "")
 		queue.Error = hostDoc.Error
 		if hostDoc.State == model.RolloutCanceled {
 			queue.Error = "canceled"

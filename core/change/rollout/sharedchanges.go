@@ -62,7 +62,7 @@ func (o otherBatches) of(row *model.RolloutHostRow) (batches []*batch) {
 // currentBatch returns the batch that other rollouts must fit into. It has no room if the rollout is about to stop.
 func (s status) currentBatch(r state.Reader) *batch {
 	b := s.newBatch(s.where(func(row *model.RolloutHostRow) bool { return s.isProgressing(r, row) }))
-	b.isClosed = s.stopReason(r) != ""
+	b.isClosed = s.dueStop(r) != nil
 	return b
 }
 

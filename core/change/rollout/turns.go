@@ -117,9 +117,8 @@ func afterTrigger(r state.Reader, ro model.RolloutRow) step {
 	case writeState == model.RolloutReplaced:
 		run.After = write.ReplacedBy
 	case writeState == model.RolloutFailed:
-		ro.Halt = model.RolloutStopped
-		ro.Reason = "rollout " + id +
-			" of the setting that triggers it has failed: repair that and resume this one, or cancel it"
+		ro.Stop(model.StopFailure, "rollout "+id+
+			" of the setting that triggers it has failed: repair that and resume this one, or cancel it")
 	case writeState != model.RolloutSucceeded:
 		ro.Halt = model.RolloutCanceled
 		ro.Outcome = model.RolloutCanceled

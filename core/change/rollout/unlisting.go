@@ -15,9 +15,6 @@ import (
 // HostLister then omits it, and its turn starts once the readers of the lists have applied them. After a cancel, the
 // mark means nothing, and the host returns to its lists.
 
-// unlistingFailed is the reason why a rollout stops if a leaving host is still in use.
-const unlistingFailed = "a host cannot leave its host lists, because a list is broken or a host has failed to apply it"
-
 // mustLeaveLists reports whether a host has to leave host lists before its turn.
 func (s status) mustLeaveLists(r state.Reader, row *model.RolloutHostRow) bool {
 	if !s.Unreleased || row.Order == nil || len(row.Order.Leaves) == 0 {

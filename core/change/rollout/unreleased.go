@@ -97,8 +97,7 @@ func (s status) finish(found []string) func(*state.Tx, *model.RolloutRow) error 
 }
 
 func stopWithoutSuccess(tx *state.Tx, ro *model.RolloutRow) error {
-	ro.Halt = model.RolloutStopped
-	ro.Reason = "no host has succeeded"
+	ro.Stop(model.StopFailure, "no host has succeeded")
 	return notify.Organization(tx, model.NoticeError, ro.OrgID, "rollout "+ro.ID, ro.Title+" has stopped: "+ro.Reason)
 }
 

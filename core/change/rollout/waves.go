@@ -140,11 +140,11 @@ func isUnsent(c *model.Change) bool { return !c.Done && c.Order == "" }
 func (w World) nextWave(r state.Reader, s status) step {
 	ro := *s.RolloutRow
 	wave := s.where(func(row *model.RolloutHostRow) bool { return row.Wave == ro.Wave && ro.Wave > 0 })
-	stopReason := s.stopReason(r)
+	due := s.dueStop(r)
 
 	// Retries go first, and are all that may run once the rollout has stopped or is about to.
 	retriesNow := func(row *model.RolloutHostRow) bool { return s.retriesNow(r, row) }
-	onlyRetries := stopReason != "" || ro.Halt == model.RolloutStopped || slices.ContainsFunc(s.rows, retriesNow)
+	onlyRetries := due != nil || ro.Halt == model.RolloutStopped || slices.ContainsFunc(s.rows, retriesNow)
 	if len(s.awaited(r)) > 0 {
 		return w.fillWave(r, s, wave, onlyRetries)
 	}
@@ -160,7 +160,7 @@ func (w World) nextWave(r state.Reader, s status) step {
 		return step{rollout: &ro, rows: rows, each: w.withdraw}
 	}
 
-	if next := s.stopOrContinue(r, stopReason); next.rollout != nil {
+	if next := s.stopOrContinue(r, due); next.rollout != nil {
 		return next
 	}
 
@@ -169,7 +169,7 @@ func (w World) nextWave(r state.Reader, s status) step {
 
 // stopOrContinue returns the step that stops a rollout between two waves, or that leads out of a stop, or the zero
 // step.
-func (s status) stopOrContinue(r state.Reader, stopReason string) step {
+func (s status) stopOrContinue(r state.Reader, due *stop) step {
 	ro := *s.RolloutRow
 	if repaired := s.where(func(row *model.RolloutHostRow) bool { return s.isRepaired(r, row) }); len(repaired) > 0 {
 		return step{rollout: &ro, rows: repaired, each: endWithoutWork}
@@ -181,12 +181,11 @@ func (s status) stopOrContinue(r state.Reader, stopReason string) step {
 	mayContinue := isRetried || protectsNoHost
 	ro.Continues = false
 	switch {
-	case stopReason == "" && (s.isCorrected(r) || (mayContinue && s.hasRecovered(r))):
+	case due == nil && (s.isCorrected(r) || (mayContinue && s.hasRecovered(r))):
 		ro.Halt = ""
 		ro.Reason = ""
-	case stopReason != "" && ro.Halt == "":
-		ro.Halt = model.RolloutStopped
-		ro.Reason = stopReason
+	case due != nil && ro.Halt == "":
+		ro.Stop(due.cause, due.reason)
 	case !isRetried:
 		return step{}
 	}
@@ -346,19 +345,25 @@ func failsTurn(r state.Reader, row *model.RolloutHostRow, drift *model.DriftRow)
 	return drift.IsOutage() || (isApplied && toleranceReason(r, host, drift) == "")
 }
 
-// stopReason returns why no further wave may begin, or "".
-func (s status) stopReason(r state.Reader) string {
+// stop says why a rollout has to stop.
+type stop struct {
+	cause  model.StopCause
+	reason string
+}
+
+// dueStop returns why no further wave may begin, or nil.
+func (s status) dueStop(r state.Reader) *stop {
 	failed := s.where(func(row *model.RolloutHostRow) bool {
 		return row.State == model.RolloutFailed && row.Wave > s.Accepted && !s.retriesNow(r, row)
 	})
 	if slices.ContainsFunc(failed, func(row *model.RolloutHostRow) bool { return row.HostID == s.Waves.Canary }) {
-		return "the canary failed"
+		return &stop{reason: "the canary failed"}
 	}
 
 	count := map[string]int{}
 	for _, row := range failed {
 		if row.Failing == model.FailingThis {
-			return "a host that had failed an earlier attempt has failed again"
+			return &stop{reason: "a host that had failed an earlier attempt has failed again"}
 		}
 
 		if row.Failing == model.FailingOther {
@@ -368,36 +373,39 @@ func (s status) stopReason(r state.Reader) string {
 		group, waves := s.wavesOf(row)
 		count[group]++
 		if count[group] >= waves.MaxFailures {
-			return fmt.Sprintf("the limit of failed hosts (%d) was reached", waves.MaxFailures)
+			return &stop{reason: fmt.Sprintf("the limit of failed hosts (%d) was reached", waves.MaxFailures)}
 		}
 	}
 
-	return s.orderStopReason(r, failed)
+	return s.orderStop(r, failed)
 }
 
-// orderStopReason returns why the order of the hosts stops a rollout that tolerates its failed hosts, or "".
-func (s status) orderStopReason(r state.Reader, failed []*model.RolloutHostRow) string {
+// orderStop returns why the order of the hosts stops a rollout that tolerates its failed hosts, or nil.
+func (s status) orderStop(r state.Reader, failed []*model.RolloutHostRow) *stop {
 	if s.hasFailedUnlisting(r) {
-		return unlistingFailed
+		return &stop{
+			cause:  model.StopUnlisting,
+			reason: "a host cannot leave its host lists, because a list is broken or a host has failed to apply it",
+		}
 	}
 
 	if !s.Ordered || len(failed) == 0 {
-		return ""
+		return nil
 	}
 
 	for _, row := range failed {
 		for _, change := range agents.ChangesOf(r, row) {
 			if name := agents.UncertainCommand(r, change); name != "" {
-				return "the outcome of the command " + name + " is unknown"
+				return &stop{reason: "the outcome of the command " + name + " is unknown"}
 			}
 		}
 	}
 
 	if role := s.fullSequence(r).failedRole(); role != "" {
-		return "a host of the role " + role + " has failed, and other hosts wait for it"
+		return &stop{reason: "a host of the role " + role + " has failed, and other hosts wait for it"}
 	}
 
-	return ""
+	return nil
 }
 
 // wavesOf returns the wave settings that apply to a host. If its environment has its own, group is the environment's

@@ -210,6 +210,7 @@ func (rec *record) readLastChange(r state.Reader) {
 		Description: shorten(c.ShownDescription()),
 		Time:        model.FormatTime(c.Created),
 		Actor:       c.Actor,
+		Installs:    len(c.Installs) > 0,
 	}
 
 	switch {

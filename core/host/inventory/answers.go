@@ -251,5 +251,6 @@ func (rec *recording) document(a Answer) (*model.HostAnswer, error) {
 	}
 
 	d.Error = out.Error
+	d.Outdated = false
 	return out, putDocument(tx, d)
 }

@@ -108,6 +108,7 @@ func Put(tx *state.Tx, h *model.HostRow, command string, value []byte) error {
 	d, _ := editDocument(tx, h.OrgID, h.ID, command)
 	d.Checked = model.Execution{At: tx.Now()}
 	d.Error = ""
+	d.Outdated = false
 	if state.Digest(value) != d.Latest.Digest {
 		if err := addVersion(tx, d, "json", value, DefaultRetention()); err != nil {
 			return err
@@ -136,6 +137,7 @@ func editDocument(tx *state.Tx, orgID, hostID, command string) (d *model.Documen
 		d.Latest = old.Latest
 		d.Checked = old.Checked
 		d.Error = old.Error
+		d.Outdated = old.Outdated
 		d.History = old.History
 		d.Logged = old.Logged
 	}

@@ -109,7 +109,7 @@ func UpdatesAt(r state.Reader, hostID string, at time.Time) patch.Updates {
 			// The machine's package index was too old at the requested time, so the list may lack updates.
 		case isOld(u.Refreshed, v.At, at):
 			u.Error = cmp.Or(u.Error, patch.OldIndex)
-		case v.Version == d.Latest.Version && !d.Checked.At.After(at) && d.Error != patch.OldIndex:
+		case v.Version == d.Latest.Version && !d.Checked.At.After(at) && !d.Outdated:
 			// The row holds only the error of the last check, which applies if that check ran by the requested time. An error
 			// about an old index is not copied, because the previous case has judged the age for that time.
 			u.Error = cmp.Or(u.Error, d.Error)
@@ -162,6 +162,7 @@ func markOldIndexes(tx *state.Tx, agents []*model.Agent, now time.Time) error {
 
 		d, _ := editDocument(tx, a.OrgID, a.HostID, model.DocumentUpdates)
 		d.Error = patch.OldIndex
+		d.Outdated = true
 		if err := putDocument(tx, d); err != nil {
 			return err
 		}

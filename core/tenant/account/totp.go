@@ -76,7 +76,7 @@ func UseCode(tx *state.Tx, userID, code string, step CodeStep) error {
 	}
 
 	return model.Errorf(model.Unauthenticated,
-		"the one-time code is not right, or was used already: wait for the next one")
+		"the one-time code is not right, or was used already: wait for the next one").WithKind(model.KindOneTimeCode, "")
 }
 
 // EndTOTP turns one-time codes off. Their device may have been stolen, so it also ends the user's sessions except for

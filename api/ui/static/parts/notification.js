@@ -75,7 +75,7 @@ function Notification({ note }) {
     const timer = expires && setTimeout(close, 8000);
     return () => clearTimeout(timer);
   }, [expires, onItsScreen]);
-  const waitsFor = rollout?.state === "running" && rollout.waiting?.find((wait) => wait.waiting.includes("offline"));
+  const waitsFor = rollout?.state === "running" && rollout.waiting?.find((wait) => wait.offline);
   return html`
     <div
       class="notification"

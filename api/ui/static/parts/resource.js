@@ -51,10 +51,7 @@ export function FileDiff({ org, env, host, resource, version }) {
   if (error) return html`<p class="muted">The lines cannot be shown: ${error.message}</p>`;
   if (!data) return html`<p class="muted">Asking the agent for the file</p>`;
   if (!data.diff) return html`<p class="muted">${sentence(data.note ?? "the content is as expected")}.</p>`;
-  const [first, second] = data.diff.split("\n");
-  const fromMachine =
-    first.endsWith("(on the machine)") || (first.endsWith("/dev/null") && !second.endsWith("(on the machine)"));
-  const [from, to] = fromMachine ? ["actual", "expected"] : ["expected", "actual"];
+  const [from, to] = data.showsDrift ? ["expected", "actual"] : ["actual", "expected"];
   const mayReveal = data === masked.data && data.diff.includes(MASK) && may("secrets", org, env, host);
   return html`
     <${DiffBox} text=${data.diff} label="Difference of ${data.path}" from=${from} to=${to}>

@@ -32,7 +32,7 @@ export function SignInForm({ known, children }) {
     try {
       await signIn(username, password, code?.replaceAll(" ", ""));
     } catch (refusal) {
-      const aboutCode = refusal.message.includes("one-time code");
+      const aboutCode = refusal.kind === "one_time_code";
       if (refusal.status === 429) setWait(refusal.retryAfter);
       if (refusal.status === 401 && aboutCode && code === null) setCode("");
       else setError(refusal.status === 401 && !aboutCode ? "The user name or the password is wrong." : refusal.message);

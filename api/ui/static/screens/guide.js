@@ -170,7 +170,7 @@ export default function Guide({ org }) {
   const [seenDrift, setSeenDrift] = useState(false);
   const lastDrift = useData(orgPath(org, "drift", ""), onHosts).data?.lastDrift;
   const connected = Boolean(host) && host.agent !== "none";
-  const installing = host?.lastChange?.result !== "succeeded" && /install/i.test(host?.lastChange?.description);
+  const installing = host?.lastChange?.result !== "succeeded" && host?.lastChange?.installs;
   const configured = connected && host.applications.includes(example.name) && !installing;
   const drifted = configured && host.drift > 0;
   const repaired = configured && !drifted && (seenDrift || Boolean(lastDrift));

@@ -20,7 +20,7 @@ function PromoteDialog({ org, track: { environment, promoteFrom }, onClose }) {
   const [refusals, setRefusals] = useState([]);
   const [overrides, setOverrides] = useState([]);
   const noteRefusal = (error) => {
-    const number = error.messages?.join(" ").match(/--override (\d+)/)?.[1];
+    const number = error.kind === "overridable" && error.subject;
     if (number) setRefusals((known) => (known.includes(number) ? known : [...known, number]));
   };
   const toggle = (number, on) =>

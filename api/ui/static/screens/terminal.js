@@ -43,13 +43,14 @@ function connect(terminal, path, onReady, onEnd) {
     if (end || opened) return onEnd(end ?? { text: "the connection to the server was lost", failed: true });
     // A WebSocket does not say why it failed. A plain request does; 426 means that the server would accept one.
     let confirmed = false;
-    const { status, message } = await send({ path, reveal: true, onConfirmed: () => (confirmed = true) }).catch(
+    const { status, message, kind } = await send({ path, reveal: true, onConfirmed: () => (confirmed = true) }).catch(
       (error) => error,
     );
     if (end) return onEnd(end);
     if (confirmed && status === 426) return void (disconnectRetry = connect(terminal, path, onReady, onEnd));
     onEnd({
       text: status === 426 ? "no WebSocket reaches the server: check the proxy in front of it" : message,
+      kind,
       failed: true,
     });
   };
@@ -121,7 +122,7 @@ function Shell({ path, account, refused, requestAccess }) {
     <${ErrorMessage} error=${end?.failed && end.text} />
     ${
       end?.failed &&
-      /approv/.test(end.text) &&
+      end.kind === "needs_approval" &&
       html`<p><button class="btn" onClick=${ask}>Ask for approval</button></p>`
     }
     <${Card} class="consoles">

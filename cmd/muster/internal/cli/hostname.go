@@ -3,7 +3,6 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -165,22 +164,14 @@ func qualifiedNames(hosts []model.HostSummary) (names []string) {
 	return names
 }
 
-// unknownHost matches the name in the error about a host that doesn't exist.
-var unknownHost = regexp.MustCompile(`no host "([^"]+)"`)
-
 // suggestHost adds a suggestion to a "no host" error: the hosts with that name in other environments, or the selector
 // that the name stands for in Ansible. It returns other errors unchanged.
 func (s *session) suggestHost(err error) error {
-	if s.cl == nil || model.CodeOf(err) != model.NotFound {
+	kind, name := model.KindOf(err)
+	if s.cl == nil || kind != model.KindNoHost {
 		return err
 	}
 
-	match := unknownHost.FindStringSubmatch(err.Error())
-	if match == nil {
-		return err
-	}
-
-	name := match[1]
 	if found, _ := s.hostsNamed(name); len(found) > 0 { // the first error matters
 		return fmt.Errorf("%w: did you mean %s?", err, someHosts(qualifiedNames(found)))
 	}

@@ -113,7 +113,7 @@ func showSetting(s *session, op client.Op) error {
 // explainMissing says where else to look if err means that the level of op doesn't have the setting.
 func (s *session) explainMissing(op client.Op, err error) error {
 	key := op.Params["key"]
-	if model.CodeOf(err) != model.NotFound || !strings.HasPrefix(err.Error(), "setting ") {
+	if kind, _ := model.KindOf(err); kind != model.KindNoSetting {
 		return err
 	}
 

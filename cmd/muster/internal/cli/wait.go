@@ -5,14 +5,12 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/resourcetype/patch"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -187,7 +185,7 @@ func (s *session) waitForOutcome(ctx context.Context, r *report) error {
 	// An agent only knows that a process has a replaced library. checkCVEPatch finds out whether that one is vulnerable.
 	if s.cvePatch != nil {
 		r.outcome.Reasons = slices.DeleteFunc(r.outcome.Reasons, func(reason model.OutcomeReason) bool {
-			return strings.Contains(reason.Message, patch.NotFixed)
+			return reason.Unfixed
 		})
 	}
 

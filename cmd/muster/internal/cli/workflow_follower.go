@@ -72,9 +72,10 @@ type runFollower struct {
 	s             *session
 	org, name, id string
 
-	printed    map[string]bool
-	waits      string // why the run waits
-	waitsSince time.Time
+	printed      map[string]bool
+	waits        string // why the run waits
+	waitsSince   time.Time
+	awaitsWindow bool // that reason is a maintenance window
 }
 
 // historyCommand returns the command line that shows the run.
@@ -116,7 +117,7 @@ func (f *runFollower) follow() error {
 			}
 
 			// A window may be days away, so only --follow waits for it.
-			if watch.givesUp(f.s.peek("follow") != "true" && strings.Contains(f.waits, "window opens")) {
+			if watch.givesUp(f.s.peek("follow") != "true" && f.awaitsWindow) {
 				return true, unfinishedf("%s; the run continues later: see %s", f.waits, f.historyCommand())
 			}
 
@@ -131,6 +132,7 @@ func (f *runFollower) follow() error {
 func (f *runFollower) printProgress(ctx context.Context, run model.WorkflowRun) string {
 	running := ""
 	waitReason := ""
+	f.awaitsWindow = false
 	if run.Reason != "" || run.State == model.RolloutPaused {
 		waitReason = output.OneLine(f.summary(run))
 	}
@@ -140,8 +142,9 @@ func (f *runFollower) printProgress(ctx context.Context, run model.WorkflowRun) 
 		case step.State == model.RolloutRunning && step.Reason == "":
 			running = cmp.Or(running, step.String())
 		case step.Status == model.RunRunning || step.Status == model.RunWaiting || step.Status == model.RunPaused:
-			if step.Reason != "" && running == "" {
-				waitReason = cmp.Or(waitReason, step.String())
+			if step.Reason != "" && running == "" && waitReason == "" {
+				waitReason = step.String()
+				f.awaitsWindow = step.AwaitsWindow
 			}
 		default:
 			f.noteEndedStep(ctx, step)
