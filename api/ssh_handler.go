@@ -302,7 +302,13 @@ func relaySSH(c *call, view *state.View, at scope) (any, error) {
 
 	// This returns when the session ends, and session.Reason then says why.
 	_, _ = io.CopyBuffer(client, session, make([]byte, sshBuffer))
-	_ = socket.Close(websocket.StatusNormalClosure, session.Reason()) // the client may be gone
+	// The client prints the reason, and needs none for a session that it has ended itself.
+	reason := session.Reason()
+	if session.HasClientLeft() {
+		reason = ""
+	}
+
+	_ = socket.Close(websocket.StatusNormalClosure, reason) // the client may be gone
 	return reply{sent: true}, nil
 }
 

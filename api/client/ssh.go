@@ -55,7 +55,7 @@ func (c *Client) RelaySSH(
 		if _, err := io.CopyBuffer(websocket.NetConn(ctx, socket, websocket.MessageBinary),
 			struct{ io.Reader }{in}, make([]byte, sshBuffer)); err == nil {
 			hasLeft.Store(true)
-			_ = socket.Close(websocket.StatusNormalClosure, closedNormally)
+			_ = socket.Close(websocket.StatusNormalClosure, "")
 		}
 	}()
 
@@ -67,10 +67,6 @@ func (c *Client) RelaySSH(
 
 	if !ok {
 		return "", c.connectionError(ctx, req, err)
-	}
-
-	if closed.Reason == closedNormally {
-		return "", nil
 	}
 
 	return closed.Reason, nil
@@ -123,6 +119,3 @@ func (c *Client) dial(ctx context.Context, req *http.Request) (*websocket.Conn, 
 
 	return socket, nil
 }
-
-// closedNormally is the reason of a session that its client has ended.
-const closedNormally = "closed"

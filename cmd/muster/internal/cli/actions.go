@@ -164,7 +164,7 @@ func (s *session) onSelection(action string, complete actionFunc) error {
 	req.Hosts = plan.Selected
 	req.DryRun = false
 	if plan.ID == "" {
-		s.note("warning: %s", planIDText(&plan))
+		s.warn("%s", planIDText(&plan))
 	} else {
 		op.Query.Set(spec.ParamPlan, plan.ID)
 	}

@@ -213,7 +213,7 @@ func discovery(s *session) error {
 	}
 
 	if d.OwnerProblem != "" {
-		s.note("warning: no machine is accepted automatically, because %s", output.OneLine(d.OwnerProblem))
+		s.warn("no machine is accepted automatically, because %s", output.OneLine(d.OwnerProblem))
 	}
 
 	s.note("# The agent's settings are discover: %s and trust: %s", output.OneLine(d.Discover), d.Trust)
@@ -310,7 +310,7 @@ func selectedCodes(s *session, verb string) (map[string][]string, error) {
 	for _, m := range all {
 		line := output.OneLine(strings.TrimSpace(fmt.Sprintf("%s  %s/%s  %s", m.Code, m.Environment, m.Name, m.Address)))
 		if m.Duplicate != "" && verb == "accept" {
-			s.note("warning: skipped, because %s: %s", m.Duplicate, line)
+			s.warn("skipped, because %s: %s", m.Duplicate, line)
 			continue
 		}
 

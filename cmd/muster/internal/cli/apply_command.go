@@ -163,7 +163,7 @@ func rememberApply(s *session, checkout *sitedir.Checkout, id string) {
 	}
 
 	if err := checkout.AddBase(id); err != nil {
-		s.note("warning: the next apply may be refused, because this one cannot be recorded: %s", output.OneLine(err.Error()))
+		s.warn("the next apply may be refused, because this one cannot be recorded: %s", output.OneLine(err.Error()))
 	}
 }
 
@@ -216,7 +216,7 @@ func checkPlan(s *session, c *comparison) error {
 	}
 
 	if c.plan.Unchecked > 0 {
-		s.note("warning: %d of %d hosts were not checked for steps that would fail: "+
+		s.warn("%d of %d hosts were not checked for steps that would fail: "+
 			"pass --canary, or set waves for their environments", c.plan.Unchecked, c.plan.Count)
 	}
 
@@ -235,7 +235,7 @@ func sendSite(s *session, c *comparison) error {
 
 	doc := c.request
 	if doc.Dirty {
-		s.note("warning: the site has changes that are not in commit %.7s: commit them, so that others can build on them",
+		s.warn("the site has changes that are not in commit %.7s: commit them, so that others can build on them",
 			doc.Commit)
 	}
 

@@ -44,7 +44,7 @@ func applyHotfix(s *session, c *comparison, env string) error {
 				text, env, model.ShellWord(env))
 		}
 
-		s.note("warning: %s", output.OneLine(text))
+		s.warn("%s", output.OneLine(text))
 	}
 
 	if c.hasWork() {

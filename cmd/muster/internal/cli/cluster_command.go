@@ -350,7 +350,7 @@ func printStatus(s *session, doc json.RawMessage, st spec.ClusterStatus) error {
 		}
 
 		for _, w := range st.Warnings {
-			s.note("warning: %s", output.OneLine(w))
+			s.warn("%s", output.OneLine(w))
 		}
 
 		if st.CanFinalize {

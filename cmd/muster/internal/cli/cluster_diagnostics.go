@@ -71,7 +71,7 @@ func saveBundle(s *session) error {
 
 	for _, n := range index.Nodes {
 		if n.Missing {
-			s.note("warning: %s is missing from the bundle: see its own log", n.Name)
+			s.warn("%s is missing from the bundle: see its own log", n.Name)
 		}
 	}
 

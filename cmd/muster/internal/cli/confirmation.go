@@ -150,6 +150,11 @@ func (s *session) noteEdits(op client.Op, before editable) {
 // path from the end. It names the organization only if that is the object. name is used for an object that is being
 // created, whose name is not in the path.
 func objectOf(route spec.Route, params map[string]string, name string) string {
+	return cmp.Or(strings.Join(objectParts(route, params, name), " of "), "account")
+}
+
+// objectParts returns the object of a route and then its owners, as objectOf names them.
+func objectParts(route spec.Route, params map[string]string, name string) []string {
 	displayNames := map[string]string{
 		"instance":     "machine",
 		"machine":      "machine",
@@ -191,7 +196,7 @@ func objectOf(route spec.Route, params map[string]string, name string) string {
 	}
 
 	slices.Reverse(parts)
-	return cmp.Or(strings.Join(parts, " of "), "account")
+	return parts
 }
 
 // singular returns the name of one object in a collection of the API.

@@ -251,7 +251,7 @@ func printEnforcement(s *session, host map[string]string) error {
 	if enforcement.Pause != nil {
 		s.note("%s", output.OneLine(enforcement.Pause.String()))
 		if !enforcement.PauseConfirmed && enforcement.Agent != "none" {
-			s.note("warning: the agent has not confirmed the pause, and may still correct drift")
+			s.warn("the agent has not confirmed the pause, and may still correct drift")
 		}
 	} else if enforcement.Agent == "disconnected" {
 		s.note("the agent is disconnected, so it uses the modes that it last received")

@@ -97,7 +97,7 @@ func exportSite(s *session, dir, org string) error {
 	// Read the site back, because an export omits some hosts and secrets, and those must never be deleted.
 	exported, err := sitedir.ReadSite(dir, sitedir.SiteOptions{})
 	if err != nil {
-		s.note("warning: the exported site needs corrections: %s", output.OneLine(err.Error()))
+		s.warn("the exported site needs corrections: %s", output.OneLine(err.Error()))
 		return nil
 	}
 

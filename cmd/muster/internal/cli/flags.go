@@ -153,14 +153,9 @@ func (s *session) peek(flag string) string {
 // noteUnusedFlags warns of each flag that the command has not read. --yes is exempt: scripts give it in case there is a
 // question.
 func (s *session) noteUnusedFlags() {
-	// Only the real request says whether it has bypassed a gate.
-	if s.peek("dry-run") == "true" {
-		s.text("emergency")
-	}
-
 	s.visitPassedFlags(func(f *pflag.Flag) {
 		if v, ok := f.Value.(*watchedValue); ok && !v.read.Load() && f.Name != "yes" {
-			s.note("warning: --%s has no effect here", f.Name)
+			s.warn("--%s has no effect here", f.Name)
 		}
 	})
 }

@@ -44,7 +44,7 @@ func groupsHelp() string {
 // warnOfRoot prints a warning if a group lets its new member run code as root.
 func warnOfRoot(s *session, member, group string) {
 	if model.GroupPermissions(model.StoredGroupName(group)).IsRoot() {
-		s.note("warning: the group %s lets %s run anything as root on its hosts. For read-only access, use readonly.",
+		s.warn("the group %s lets %s run anything as root on its hosts. For read-only access, use readonly.",
 			output.OneLine(group), output.OneLine(member))
 	}
 }

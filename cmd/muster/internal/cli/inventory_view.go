@@ -182,7 +182,7 @@ func queryView(s *session) error {
 	}
 
 	for _, w := range result.Warnings {
-		s.note("warning: %s", output.OneLine(w))
+		s.warn("%s", output.OneLine(w))
 	}
 
 	cols := output.Columns("HOST", "id", "KEY", "key", "VALUE", "value")

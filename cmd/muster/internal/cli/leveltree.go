@@ -17,6 +17,8 @@ type treeRow struct {
 	Host        string `json:"host"`
 	Of          string `json:"of"` // role, application, platform or distribution
 	Object      any    `json:"object"`
+
+	role string // its name, if Of is a role
 }
 
 // printTree calls a route that returns objects nested by organization, environment and host. For tables and CSV, rows
@@ -40,7 +42,7 @@ func printTree[T any](s *session, op client.Op, rows func(tree T) []treeRow, col
 }
 
 func rowsOf[T any](env, host, of string, objects []T) []treeRow {
-	return slicesx.Map(objects, func(o T) treeRow { return treeRow{env, host, of, o} })
+	return slicesx.Map(objects, func(o T) treeRow { return treeRow{Environment: env, Host: host, Of: of, Object: o} })
 }
 
 // groupTree prints the groups of all levels that have members.
@@ -120,7 +122,10 @@ func settingRows(tree levelSettings) []treeRow {
 	// The arguments of rowsOf are the environment, the host and the owning object. They are "" above that level.
 	rows := rowsOf("", "", "", tree.Settings)
 	for _, role := range tree.Roles {
-		rows = append(rows, rowsOf("", "", "role "+role.Role, role.Settings)...)
+		for _, row := range rowsOf("", "", "role "+role.Role, role.Settings) {
+			row.role = role.Role
+			rows = append(rows, row)
+		}
 	}
 
 	for _, p := range tree.Platforms {

@@ -39,7 +39,7 @@ func addLockEntries(s *session, tree *sitedir.Site) {
 	}
 
 	if err != nil {
-		s.note("warning: cannot update %s: %s", site.LockFile, output.OneLine(err.Error()))
+		s.warn("cannot update %s: %s", site.LockFile, output.OneLine(err.Error()))
 	} else if len(lock) > len(tree.Lock) {
 		s.note("Updated %s: commit it.", site.LockFile)
 	}

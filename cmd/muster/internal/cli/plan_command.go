@@ -85,13 +85,13 @@ func planDirectory(s *session) error {
 
 	switch {
 	case c.refusal != nil && s.on("detailed-exitcode"):
-		s.note("warning: muster apply would be refused: %s", output.OneLine(c.refusal.Error()))
+		s.warn("muster apply would be refused: %s", output.OneLine(c.refusal.Error()))
 		return errDifferences
 	case c.refusal != nil:
 		return fmt.Errorf("muster apply would be refused: %w", c.refusal)
 	case !s.on("detailed-exitcode"):
 	case len(c.local.UnreadSecrets()) > 0 && !s.on("no-secrets"):
-		s.note("warning: you don't have permission to compare the secrets, so they count as differences: " +
+		s.warn("you don't have permission to compare the secrets, so they count as differences: " +
 			"pass --no-secrets to ignore them")
 		return errDifferences
 	case len(c.plan.Repairs) > 0 && len(c.plan.Site.Differences) == 0:

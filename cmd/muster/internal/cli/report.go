@@ -183,7 +183,8 @@ func (r *report) readHosts() {
 	org, _ := r.s.rollout.Current()
 	var err error
 	if r.hosts, err = r.s.cl.ListRolloutHosts(ctx, org, r.progress.ID, client.WithEffects(true)); err != nil {
-		r.note("warning: cannot list the hosts of rollout %s: %s", r.progress.ID, err)
+		r.line.clear()
+		r.s.warn("cannot list the hosts of rollout %s: %s", r.progress.ID, output.OneLine(err.Error()))
 	}
 }
 

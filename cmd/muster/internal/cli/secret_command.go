@@ -242,7 +242,7 @@ func (s *session) fillSecret(doc *model.Setting, bulk client.Op) error {
 		// The value "-" makes typedValue prompt or read standard input.
 		s.args = append(s.args, "-")
 	} else if s.args[1] != "-" {
-		s.note("warning: other users can read arguments: omit the value, and type it at the prompt or pipe it to " +
+		s.warn("other users can read arguments: omit the value, and type it at the prompt or pipe it to " +
 			"standard input")
 	}
 

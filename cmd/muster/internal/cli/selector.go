@@ -167,13 +167,9 @@ func readHostPages(s *session, op client.Op) (spec.HostList, error) {
 
 func (s *session) noteWarnings(warnings []string) {
 	for _, warning := range warnings {
-		if strings.Contains(warning, "emergency") { // this warning shows that --emergency had an effect
-			s.text("emergency")
-		}
-
 		// A request and its dry run have the same warnings.
 		if _, isRepeated := s.warnings.LoadOrStore(warning, true); !isRepeated {
-			s.note("warning: %s", output.OneLine(warning))
+			s.warn("%s", output.OneLine(warning))
 		}
 	}
 }

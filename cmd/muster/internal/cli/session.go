@@ -105,12 +105,16 @@ func (s *session) value(flag string) string {
 	return cmp.Or(s.text(flag), s.env("MUSTER_"+strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))))
 }
 
-// note prints a message for people to standard error. With --quiet, it prints only warnings.
+// note prints a message for people to standard error. With --quiet, it prints nothing.
 func (s *session) note(format string, args ...any) {
-	text := fmt.Sprintf(format, args...)
-	if s.peek("quiet") != "true" || strings.HasPrefix(text, "warning:") {
-		_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), text) // an error cannot be reported
+	if s.peek("quiet") != "true" {
+		_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), fmt.Sprintf(format, args...)) // an error cannot be reported
 	}
+}
+
+// warn prints a warning to standard error, even with --quiet.
+func (s *session) warn(format string, args ...any) {
+	_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), "warning:", fmt.Sprintf(format, args...)) // an error cannot be reported
 }
 
 // statusLine returns the line that shows progress on a terminal.

@@ -396,9 +396,9 @@ func sendSetting(s *session, op client.Op) error {
 
 // settingOwner describes the level of an operation on settings, such as "role web".
 func settingOwner(op client.Op) string {
-	object := objectOf(routeNamed("settings.list", op.Level), op.Params, "")
-	if owner, ok := strings.CutPrefix(object, "settings of "); ok {
-		return owner
+	// The first part is the settings themselves.
+	if parts := objectParts(routeNamed("settings.list", op.Level), op.Params, ""); len(parts) > 1 {
+		return strings.Join(parts[1:], " of ")
 	}
 
 	return "organization " + op.Params["org"]
@@ -436,8 +436,8 @@ func warnUnused(s *session, bulk client.Op) {
 		hint = fmt.Sprintf(": is %q meant?", e.Similar)
 	}
 
-	s.note("%s",
-		output.OneLine(fmt.Sprintf("warning: no template, parameter, handler or other setting names %q%s", s.args[0], hint)))
+	s.warn("%s",
+		output.OneLine(fmt.Sprintf("no template, parameter, handler or other setting names %q%s", s.args[0], hint)))
 }
 
 // warnOverridden prints a warning if the key that a request has set on the organization or an environment is also set
@@ -462,8 +462,8 @@ func warnOverridden(s *session, bulk client.Op) {
 		setting, _ := row.Object.(model.Setting)
 		switch {
 		case setting.Key != s.args[0]:
-		case strings.HasPrefix(row.Of, "role "):
-			levels = append(levels, row.Of)
+		case row.role != "":
+			levels = append(levels, "role "+row.role)
 		case row.Host != "" && (env == "" || env == row.Environment):
 			levels = append(levels, "host "+row.Environment+"/"+row.Host)
 		case row.Environment != "" && env == "":
@@ -472,7 +472,7 @@ func warnOverridden(s *session, bulk client.Op) {
 	}
 
 	if len(levels) > 0 {
-		s.note("%s", output.OneLine(fmt.Sprintf("warning: %s is also set on %s, which takes precedence: see %s list --all",
+		s.warn("%s", output.OneLine(fmt.Sprintf("%s is also set on %s, which takes precedence: see %s list --all",
 			s.args[0], someHosts(slices.Compact(levels)), s.cmd.Parent().CommandPath())))
 	}
 }
@@ -541,7 +541,7 @@ func explain(s *session, op client.Op) error {
 	}
 
 	if doc.Problem != "" {
-		s.note("%s", output.OneLine("warning: "+doc.Problem))
+		s.warn("%s", output.OneLine(doc.Problem))
 	}
 
 	var rows []json.RawMessage

@@ -76,7 +76,7 @@ func readTokens(s *session) (tokens []map[string]any, err error) {
 		op := client.Op{Name: "enrolltokens.list", Params: map[string]string{"org": org, "env": env}}
 		own, err := client.List[map[string]any](s.ctx, s.cl.Direct(), op)
 		if model.CodeOf(err) == model.Forbidden && len(envs) > 1 {
-			s.note("warning: you don't have permission to list the tokens of %s", output.OneLine(env))
+			s.warn("you don't have permission to list the tokens of %s", output.OneLine(env))
 		} else if err != nil {
 			return nil, err
 		}
@@ -209,7 +209,7 @@ func printInstallLine(s *session, op client.Op) error {
 	}
 
 	for _, w := range t.Warnings {
-		s.note("warning: %s", w)
+		s.warn("%s", w)
 	}
 
 	text := t.Token

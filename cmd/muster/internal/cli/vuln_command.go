@@ -207,7 +207,7 @@ func noteCoverage(s *session, coverage spec.Coverage, counts string) {
 	}
 
 	if len(coverage.Unknown) > 0 && s.peek("quiet") == "true" {
-		s.note("warning: %s can't be judged", hostCount(len(coverage.Unknown)))
+		s.warn("%s can't be judged", hostCount(len(coverage.Unknown)))
 	}
 }
 

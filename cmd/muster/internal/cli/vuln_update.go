@@ -187,7 +187,7 @@ func updateAdvisories(s *session) error {
 
 	for _, table := range known {
 		if table.Rows == 0 && len(vuln.Missing([]vuln.Release{vuln.Release(table.Release)}, snapshots)) > 0 {
-			s.note("warning: there are no advisories for %s, so %s can't be judged", table.Release, hostCount(table.Hosts))
+			s.warn("there are no advisories for %s, so %s can't be judged", table.Release, hostCount(table.Hosts))
 		}
 	}
 
@@ -210,7 +210,7 @@ func warnOfOldRecords(s *session, snapshots []vuln.Snapshot) {
 	const suspicious = 30 * 24 * time.Hour
 	for _, snapshot := range snapshots {
 		if !snapshot.Modified.IsZero() && snapshot.Downloaded.Sub(snapshot.Modified) > suspicious {
-			s.note("warning: the newest advisory in the download for %s is from %s, so the download may be outdated",
+			s.warn("the newest advisory in the download for %s is from %s, so the download may be outdated",
 				snapshot.Release, snapshot.Modified.Format(time.DateOnly))
 		}
 	}

@@ -42,6 +42,7 @@ type backups struct {
 	isReclaiming func() bool  // reports whether the disk with the state is short of space
 	isPaused     func() bool  // reports whether the cluster is a copy, whose dir may have the original's backups
 	log          *slog.Logger
+	lacksSpace   bool // in the last call of runOnce
 	last         atomic.Pointer[spec.Backup]
 	local        func() *state.View // returns this node's state, which has the result of backups to S3
 }
@@ -184,9 +185,11 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 	spaceErr := b.checkSpace(asFile, canLink)
 
 	// Log a full disk only once. The status keeps showing it.
-	if spaceErr != nil && !strings.HasPrefix(status.Error, pausedPrefix) {
+	if spaceErr != nil && !b.lacksSpace {
 		b.log.Error("local backups are paused", "directory", b.dir, "error", spaceErr)
 	}
+
+	b.lacksSpace = spaceErr != nil
 
 	// If a file doesn't fit, fall back to a checkpoint, which needs far less space. Give up only if that isn't possible
 	// either.
@@ -219,9 +222,6 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 	b.last.Store(written)
 	return b.interval
 }
-
-// pausedPrefix begins the error in the status while backups are paused.
-const pausedPrefix = "paused: "
 
 // isFileDue reports whether the next backup should be a self-contained file: there is none, or the newest is a day
 // old, past the age limit, or dated in the future.
@@ -269,9 +269,9 @@ func (b *backups) checkSpace(asFile, linked bool) error {
 		return nil
 	}
 
-	return fmt.Errorf("%sthe disk under %s has %d MiB free, which is too little for %s of %d MiB: "+
+	return fmt.Errorf("paused: the disk under %s has %d MiB free, which is too little for %s of %d MiB: "+
 		"make room, or keep fewer (--local-backup-keep)",
-		pausedPrefix, b.dir, free>>20, what, need>>20)
+		b.dir, free>>20, what, need>>20)
 }
 
 // write writes a file or a checkpoint.
