@@ -31,10 +31,11 @@ func (e entry) time() time.Time { return time.UnixMicro(cmp.Or(e.Sent, e.Time)) 
 
 // record is a message of systemd about a unit, or of a tool about accounts.
 type record struct {
-	at       time.Time
-	unit     string
-	accounts []string
-	text     string // "" if only the time is of use
+	at          time.Time
+	unit        string
+	accounts    []string
+	text        string // "" if only the time is of use
+	endedItself bool   // text says that the unit ended without being stopped
 }
 
 func accountTools() []string {
@@ -199,10 +200,10 @@ func (l *logs) addUnitRecord(e entry, stopping map[string]bool) {
 		r.text = "its main process was killed by signal " + m[2]
 	case strings.HasSuffix(e.Message, ": Deactivated successfully."), strings.HasSuffix(e.Message, ": Succeeded."):
 		r.text = "its main process ended, and systemd had not stopped it"
+		r.endedItself = true
 	case strings.HasPrefix(e.Message, "Stopped "): // a unit that stops at once has no line "Stopping"
 		// systemd did stop it after all, so withdraw the previous record's explanation.
-		if n := len(l.records); n > 0 && l.records[n-1].unit == e.Unit &&
-			strings.Contains(l.records[n-1].text, "had not stopped") {
+		if n := len(l.records); n > 0 && l.records[n-1].unit == e.Unit && l.records[n-1].endedItself {
 			l.records[n-1].text = ""
 		}
 

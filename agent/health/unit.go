@@ -73,11 +73,12 @@ func (u Unit) hasCrashedWithin(period time.Duration) bool {
 // works reports whether the unit runs, and is not just between two crashes.
 func (u Unit) works() bool { return u.isUp() && !u.hasCrashedWithin(minUptimeAfterCrash) }
 
-// The problems that callers distinguish.
-const (
-	keepsRestarting = "keeps restarting"
-	stillStarting   = "has not finished starting"
-)
+// isStarting reports whether the unit is on its way up, and not just waiting for its next restart.
+func (u Unit) isStarting() bool {
+	return !u.awaitsRestart() && (u.State == "activating" || (u.State == "inactive" && u.hasJob))
+}
+
+const keepsRestarting = "keeps restarting"
 
 // problem returns what is wrong with the unit's present state, or "". A stopped unit is in order if nobody expects it
 // to run: it may start on demand, or was only started by hand before a reboot.
@@ -90,8 +91,8 @@ func (u Unit) problem(mustRun bool) string {
 		return strings.TrimSuffix("has failed ("+u.result+")", " ()")
 	case u.awaitsRestart():
 		return keepsRestarting
-	case u.State == "activating" || (u.State == "inactive" && u.hasJob):
-		return stillStarting
+	case u.isStarting():
+		return "has not finished starting"
 	case !u.isUp() && !mayRest && (mustRun || u.startsAtBoot):
 		return "has stopped"
 	}

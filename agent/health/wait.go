@@ -64,10 +64,12 @@ type Problem struct {
 	Unit   string
 	Reason string // such as "keeps restarting"; it quotes no program
 	Output string // the end of the unit's log, and the output of its check; it may contain secrets
+
+	isStarting bool
 }
 
 // IsStarting reports whether the unit may still be working on its start, such as on a migration.
-func (p Problem) IsStarting() bool { return p.Reason == stillStarting }
+func (p Problem) IsStarting() bool { return p.isStarting }
 
 // Wait watches all services together until each has either stayed up and passed its check, or has a problem. It returns
 // the problems by the names of their units, or an error if ctx ends or the service manager doesn't respond.
@@ -135,7 +137,7 @@ func (m *Monitor) listProblems(ctx context.Context, units []Unit, watched map[st
 			output = strings.TrimPrefix(output+" | "+o.checkErr.Error(), " | ")
 		}
 
-		all = append(all, Problem{Unit: u.Name, Reason: o.problem, Output: output})
+		all = append(all, Problem{Unit: u.Name, Reason: o.problem, Output: output, isStarting: o.isStarting})
 	}
 
 	return all
@@ -155,6 +157,7 @@ type observation struct {
 	hasPassed  bool      // its check has passed in this run
 	checkErr   error
 	problem    string // it is final
+	isStarting bool   // the problem is that the unit has not finished starting
 }
 
 // begin returns a copy of o that observes a unit from now on.
@@ -209,6 +212,7 @@ func (o *observation) judge(ctx context.Context, u Unit) (isFinal bool) {
 
 		if !u.isBusy() || isLate {
 			o.problem = cmp.Or(problem, "has not finished reloading or stopping")
+			o.isStarting = u.isStarting()
 		}
 
 		return o.problem != ""

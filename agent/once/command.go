@@ -47,7 +47,7 @@ func (c Commands) Execute(ctx context.Context, w Work) wire.ExecutionResult {
 		}
 
 		// If ctx cut this attempt short, the previous failure is more informative.
-		if again := c.run(ctx, cmd, w); ctx.Err() == nil || again.Failure != context.Cause(ctx).Error() {
+		if again := c.run(ctx, cmd, w); ctx.Err() == nil || again.ExitStatus != nil {
 			out = again
 		}
 	}

@@ -35,12 +35,14 @@ const Command = "session"
 // because a process outlives its session briefly.
 const maxProcesses = 32
 
-// The process prints ready once it has dialed. Anything else is the reason for its failure, which starts with refused
-// if the account may not log in.
-const (
-	ready   = "ready"
-	refused = "the machine doesn't let "
-)
+// launchReport is what the process prints once it has dialed, or has failed to.
+type launchReport struct {
+	Error   string `json:"error,omitempty"`
+	Refused bool   `json:"refused,omitempty"` // the account may not log in
+}
+
+// loginError says why an account may not log in.
+type loginError struct{ error }
 
 // Launcher starts the processes of sessions. It is safe for concurrent use.
 type Launcher struct {
@@ -245,16 +247,17 @@ func (l *Launcher) spawn(ctx context.Context, input launch) (wait func(), err er
 	// Kill the process if ctx ends before its report, which it finishes by closing its standard output.
 	defer context.AfterFunc(ctx, func() { _ = cmd.Process.Kill() })()
 	text, _ = io.ReadAll(io.LimitReader(out, 4096))
-	switch report := string(text); {
-	case report == ready:
-		return wait, nil
-	case report == "":
+	var report launchReport
+	switch {
+	case json.Unmarshal(text, &report) != nil:
 		return wait, errors.New("the process of the session ended before it connected")
-	case strings.HasPrefix(report, refused):
-		return wait, forbidden("%s", report)
-	default:
-		return wait, errors.New(report)
+	case report.Refused:
+		return wait, forbidden("%s", report.Error)
+	case report.Error != "":
+		return wait, errors.New(report.Error)
 	}
+
+	return wait, nil
 }
 
 // proxyEnvironment returns the environment of the process. The variables with which systemd addresses the agent are
@@ -279,12 +282,12 @@ func Main(ctx context.Context, in io.Reader, out io.WriteCloser) error {
 	}
 
 	conn, err := admit(ctx, input)
-	report := ready
+	report := launchReport{Refused: errors.As(err, new(loginError))}
 	if err != nil {
-		report = err.Error()
+		report.Error = fmt.Sprintf("%.600s", err) // the agent reads only 4 KiB, and JSON may need six bytes per character
 	}
 
-	_, writeErr := io.WriteString(out, report)
+	writeErr := json.NewEncoder(out).Encode(report)
 	if err = errors.Join(err, writeErr, out.Close()); err != nil {
 		return err
 	}
@@ -297,7 +300,7 @@ func Main(ctx context.Context, in io.Reader, out io.WriteCloser) error {
 func admit(ctx context.Context, input launch) (*framed.Conn, error) {
 	if input.Config.SwitchUser {
 		if err := checkLogin(ctx, input.Config); err != nil {
-			return nil, fmt.Errorf("%s%s log in: %w", refused, input.Config.Account, err)
+			return nil, loginError{fmt.Errorf("the machine doesn't let %s log in: %w", input.Config.Account, err)}
 		}
 	}
 

@@ -19,7 +19,8 @@ from ansible.playbook.helpers import load_list_of_blocks
 from muster_jinja import UNKNOWN, Scope, as_list, condition_as_code, is_code, leaves_of, trust
 from muster_rules import (CONTROLLER_MODULES, SSH_CONNECTIONS, connection_of, find_files, groups_of, loop_variable,
                           may_match, new_groups, possible_iterations, read_files, source_files)
-from muster_run import CONTROLLER_NAMES, HOST, Refusal, ancestors_of, is_controller_only, module_of, source_of, tasks_in
+from muster_run import (CONTROLLER_NAMES, HOST, Refusal, SkippableRefusal, ancestors_of, is_controller_only, module_of,
+                        source_of, tasks_in)
 from muster_vault import MissingSecret
 
 # No playbook changes these facts. They select the tasks for this host's system.
@@ -76,10 +77,10 @@ class Preflight:
         try:
             check(*arguments)
         except (Refusal, AnsibleError) as refusal:
-            self.refuse(subject, str(refusal).partition("\n")[0])
+            self.refuse(subject, str(refusal).partition("\n")[0], isinstance(refusal, SkippableRefusal))
 
-    def refuse(self, subject, reason):
-        if reason.endswith("skipTags"):
+    def refuse(self, subject, reason, is_skippable):
+        if is_skippable:
             reason += " (its tags: %s)" % (", ".join(map(str, subject.tags)) or "none")
 
         place = source_of(subject)
@@ -153,7 +154,7 @@ class Preflight:
         # Nothing tells which files a command writes, so any later task may depend on them.
         while scopes and self.controller_writes:
             self.refuse(self.controller_writes.pop(0), "for another host, it may change files on the controller before "
-                        "this host reads them: commit those files, and skip the task with skipTags")
+                        "this host reads them: commit those files, and skip the task with skipTags", is_skippable=True)
 
         # The play's other hosts may run what this one skips.
         if not scopes and self.may_reach_further(play, task) and self.rules.differs_by_host(play, own_scope, task.when):
@@ -201,7 +202,8 @@ class Preflight:
         if is_controller_only(hosts):
             scopes = self.rules.check_task(play, task, self.foreign_scope(play, task, hosts[0]), is_own=False)
             if scopes and module not in CONTROLLER_MODULES:
-                raise Refusal("its play is for localhost, but there is no controller: skip the task with skipTags")
+                raise SkippableRefusal("its play is for localhost, but there is no controller: "
+                                       "skip the task with skipTags")
 
         self.rules.note_assignments(task)
         if module == "group_by":
@@ -239,8 +241,8 @@ class Preflight:
             for scope in possible_iterations(task, self.foreign_scope(play, task, host)):
                 target = scope.pattern(task.delegate_to or host.name)
                 if target == HOST or "*" in target:
-                    raise Refusal("delegate_to in a play for %s may run it on this host: skip the task with skipTags"
-                                  % host.name)
+                    raise SkippableRefusal("delegate_to in a play for %s may run it on this host: "
+                                           "skip the task with skipTags" % host.name)
 
                 is_local = connection_of(task, scope) in ("local", "*") and not self.rules.is_controller(HOST)
                 is_on_controller = is_local or self.is_other_controller(target)

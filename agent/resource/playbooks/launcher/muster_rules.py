@@ -16,7 +16,7 @@ from ansible.utils.helpers import pct_to_int
 import muster_vault
 from muster_jinja import (FILE_LOOKUPS, PURE_LOOKUPS, UNKNOWN, Scope, as_list, condition_as_code, group_key, is_name,
                           leaves_of, trust, without_filters)
-from muster_run import CONTROLLER_NAMES, HOST, JOB, SCRATCH, TREE, Refusal, is_below, module_of
+from muster_run import CONTROLLER_NAMES, HOST, JOB, SCRATCH, TREE, Refusal, SkippableRefusal, is_below, module_of
 
 SSH_CONNECTIONS = ("ssh", "smart", "paramiko", "paramiko_ssh")
 PLAY_HOST_VARIABLES = ("ansible_play_hosts", "ansible_play_hosts_all", "ansible_play_batch", "play_hosts")
@@ -29,7 +29,6 @@ CONTROLLER_MODULES = INERT_MODULES + (
 
 REFUSED_MODULES = {
     "add_host": "add_host changes the inventory for other hosts: add them to the inventory instead",
-    "fetch": "fetch copies a file to the controller: skip the task with skipTags",
     "reboot": "reboot would end the run: skip the task with skipTags, and use muster reboot",
     "synchronize": "synchronize runs rsync on the controller: use copy",
 }
@@ -298,8 +297,11 @@ class Rules:
         if module in REFUSED_MODULES:
             raise Refusal(REFUSED_MODULES[module])
 
+        if module == "fetch":
+            raise SkippableRefusal("fetch copies a file to the controller: skip the task with skipTags")
+
         if module == "pause" and not {"seconds", "minutes"} & set(task.args):
-            raise Refusal("pause prompts for input, but nobody can answer: skip the task with skipTags")
+            raise SkippableRefusal("pause prompts for input, but nobody can answer: skip the task with skipTags")
 
         if self.runs_once(play, task, scope) and module == "meta":
             raise Refusal("a controller lets the first host decide about end_play for all: use end_host")
@@ -320,12 +322,13 @@ class Rules:
         own_names = (HOST, "", "None") + (CONTROLLER_NAMES if is_controller else ())
         target = scope.pattern(task.delegate_to or HOST)
         if target not in own_names and not is_omitted(target):
-            raise Refusal("delegate_to runs it on %s, but a playbook stays on its host: skip the task with skipTags"
-                          % ("another host" if "*" in target else target))
+            raise SkippableRefusal("delegate_to runs it on %s, but a playbook stays on its host: "
+                                   "skip the task with skipTags" % ("another host" if "*" in target else target))
 
         is_shared_target = task.delegate_to and "inventory_hostname" not in task.delegate_to
         if is_shared_target and target == HOST and not self.is_alone(play):
-            raise Refusal("delegate_to also runs it here for the play's other hosts: skip the task with skipTags")
+            raise SkippableRefusal("delegate_to also runs it here for the play's other hosts: "
+                                   "skip the task with skipTags")
 
         connection = connection_of(task, scope)
         if connection not in SSH_CONNECTIONS and not (connection == "local" and is_controller):

@@ -19,6 +19,10 @@ class Refusal(BaseException):
     """Says why this host can't do what a controller would. Neither ignore_errors nor a plugin can catch it."""
 
 
+class SkippableRefusal(Refusal):
+    """A refusal whose remedy is skipTags, so its report lists the tags."""
+
+
 def emit(event):
     """Appends one line of JSON to the report that events.go reads."""
     with open(os.path.join(SCRATCH, "events"), "a") as events:
