@@ -34,6 +34,7 @@ import (
 type SessionConn = interface {
 	net.Conn
 	Reason() string
+	HasClientLeft() bool
 }
 
 // Sessions relays SSH to machines, and has the recordings.

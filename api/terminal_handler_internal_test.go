@@ -11,7 +11,8 @@ import (
 
 type sessionWithoutReason struct{ net.Conn }
 
-func (sessionWithoutReason) Reason() string { return "" }
+func (sessionWithoutReason) Reason() string      { return "" }
+func (sessionWithoutReason) HasClientLeft() bool { return false }
 
 func TestTerminalRefusesMachineWithAnotherHostKey(t *testing.T) {
 	t.Parallel()

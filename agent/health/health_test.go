@@ -111,7 +111,7 @@ func TestWaitEndsAsSoonAsTheVerdictIsCertain(t *testing.T) {
 		"fails":                {phases: []phase{{0, failed}}, problem: "has failed (exit status 1)"},
 		"quits":                {phases: []phase{{0, running}, {9, stopped}}, seconds: 9, problem: "has stopped"},
 		"passes and then dies": {phases: []phase{{0, running}, {5, stopped}}, healthy: 1, seconds: 5, problem: "has stopped"},
-		"hangs":                {phases: []phase{{0, starting}}, seconds: 301, problem: stillStarting},
+		"hangs":                {phases: []phase{{0, starting}}, seconds: 301, problem: "has not finished starting"},
 		"crashes once":         {phases: crashes(1, 8), seconds: 8, problem: keepsRestarting},
 		"loops beside a peer":  {phases: crashes(99, 8), hasPeers: true, seconds: 40, problem: keepsRestarting},
 		"crashes while it starts": {

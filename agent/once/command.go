@@ -40,14 +40,14 @@ func (c Commands) Execute(ctx context.Context, w Work) wire.ExecutionResult {
 		cmd.Argv = slices.Concat(interpreter(string(w.Content)), []string{sys.ScriptPath}, cmd.Argv)
 	}
 
-	out := c.run(ctx, cmd, w)
+	out, _ := c.run(ctx, cmd, w)
 	for cmd.Repeat && out.Failure != "" {
 		if !sleep.For(ctx, repeatDelay) {
 			return out
 		}
 
 		// If ctx cut this attempt short, the previous failure is more informative.
-		if again := c.run(ctx, cmd, w); ctx.Err() == nil || again.ExitStatus != nil {
+		if again, isCutShort := c.run(ctx, cmd, w); !isCutShort {
 			out = again
 		}
 	}
@@ -55,25 +55,25 @@ func (c Commands) Execute(ctx context.Context, w Work) wire.ExecutionResult {
 	return out
 }
 
-func (c Commands) run(ctx context.Context, cmd wire.Command, w Work) wire.ExecutionResult {
+func (c Commands) run(ctx context.Context, cmd wire.Command, w Work) (result wire.ExecutionResult, isCutShort bool) {
 	r, err := c.Programs.Stream(ctx, cmd.Argv, cmd.As, string(w.Content), w.Live)
 	switch {
 	case errors.Is(err, sys.ErrStillRunning):
-		return wire.ExecutionResult{Failure: "interrupted: " + err.Error(), Output: r.Stdout}
+		return wire.ExecutionResult{Failure: "interrupted: " + err.Error(), Output: r.Stdout}, false
 	case err != nil && ctx.Err() != nil:
 		cause := context.Cause(ctx)
-		return wire.ExecutionResult{Failure: cause.Error(), Killed: errors.Is(cause, errKilled), Output: r.Stdout}
+		return wire.ExecutionResult{Failure: cause.Error(), Killed: errors.Is(cause, errKilled), Output: r.Stdout}, true
 	case err != nil:
-		return wire.ExecutionResult{Failure: "not run: " + err.Error(), Output: r.Stdout}
+		return wire.ExecutionResult{Failure: "not run: " + err.Error(), Output: r.Stdout}, false
 	case r.ExitCode != 0:
 		return wire.ExecutionResult{
 			Failure:    fmt.Sprintf("exit status %d", r.ExitCode),
 			ExitStatus: &r.ExitCode,
 			Output:     r.Stdout,
-		}
+		}, false
 	}
 
-	return wire.ExecutionResult{ExitStatus: &r.ExitCode, Output: r.Stdout}
+	return wire.ExecutionResult{ExitStatus: &r.ExitCode, Output: r.Stdout}, false
 }
 
 // interpreter returns the command that the first line of a script names. As in the kernel, that is a program and at

@@ -83,6 +83,7 @@ func New(cfg Config) (*Relay, error) {
 type Conn = interface {
 	net.Conn
 	Reason() string
+	HasClientLeft() bool
 }
 
 // Open starts a recorded SSH session with the host in row, and returns the client's end, which the caller must close.

@@ -82,7 +82,7 @@ func newSession(r *Relay, row model.HostSessionRow, allowed func(state.Reader) e
 }
 
 // HasClientLeft reports whether the client has ended the session.
-func (s *Session) HasClientLeft() bool { return errors.Is(context.Cause(s.ctx), errClientLeft) }
+func (s *session) HasClientLeft() bool { return errors.Is(context.Cause(s.ctx), errClientLeft) }
 
 // Reason returns why the session has ended, in at most 120 printable bytes; "" while it is open.
 func (s *session) Reason() string {

@@ -53,6 +53,8 @@ type Outcome struct {
 	Reasons []OutcomeReason `json:"reasons"`
 	// Notes names the first 50 exceptions that don't affect the state, such as waived drift.
 	Notes []string `json:"notes,omitempty"`
+	// Warnings says where the state is uncertain, for example because hosts are offline.
+	Warnings []string `json:"warnings,omitempty"`
 	// Rollouts has the progress of the requested rollouts, or of the rollouts that have replaced them.
 	Rollouts []RolloutProgress `json:"rollouts,omitempty"`
 	// Machines names the requested hosts whose new machine is ready.

@@ -292,7 +292,7 @@ func (j *judge) judgeUnapplied(h *host) {
 	case ok && h.Summary.Failure == nil:
 		j.noteException(h, row.Message, j.exclusionReason(h))
 	case h.Summary.Status == model.StatusOffline:
-		j.addHost(h, note("warning: offline, so known only from their last report: "), "")
+		j.addHost(h, warning("offline, so known only from their last report: "), "")
 	}
 }
 

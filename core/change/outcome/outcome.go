@@ -54,6 +54,7 @@ type cause struct {
 	before, after string
 	next          string
 	unfixed       bool // a vulnerability may remain
+	isWarning     bool // it is a note that even a quiet client shows
 }
 
 // finding is a cause with its hosts.
@@ -163,6 +164,8 @@ func (j *judge) writeFindings() {
 	for _, f := range j.findings {
 		reason := f.reason()
 		switch isNote := f.state == model.OutcomeSucceeded; {
+		case f.isWarning:
+			j.result.Warnings = append(j.result.Warnings, reason.Message)
 		case isNote && len(j.result.Notes) < maxReasons:
 			j.result.Notes = append(j.result.Notes, reason.Message)
 		case !isNote && len(j.result.Reasons) < maxReasons:
@@ -214,3 +217,7 @@ func blocked(text, next string) cause {
 func running(text string) cause { return cause{state: model.OutcomeRunning, before: text} }
 
 func note(text string) cause { return cause{state: model.OutcomeSucceeded, before: text} }
+
+func warning(text string) cause {
+	return cause{state: model.OutcomeSucceeded, before: text, isWarning: true}
+}

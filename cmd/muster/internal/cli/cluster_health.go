@@ -92,14 +92,14 @@ func probeNodes(s *session, path string) error {
 		// A node that is still starting responds with a JSON error instead of plain text.
 		var starting spec.Problem
 		if json.Unmarshal([]byte(text), &starting) == nil && len(starting.Error) > 0 {
-			text = "not ready: " + starting.Error[0]
+			text = starting.Error[0]
 		}
 
 		switch {
 		case err != nil:
 			errs = append(errs, err)
 			continue
-		case status == http.StatusServiceUnavailable && strings.HasPrefix(text, "not ready: "):
+		case status == http.StatusServiceUnavailable && text != "":
 			return fmt.Errorf("%w: %s", errNotReady, output.OneLine(strings.TrimPrefix(text, "not ready: ")))
 		case status != http.StatusOK || text != "ok":
 			return fmt.Errorf("%s responded with status %d and does not look like a Muster node: pass the address of a node "+
@@ -113,7 +113,8 @@ func probeNodes(s *session, path string) error {
 	return &statusError{status: exitUnreachable, err: fmt.Errorf("no node responds: %w", errors.Join(errs...))}
 }
 
-// probe returns the status of a GET, and the beginning of the response.
+// probe returns the status of a GET, and the beginning of the response. It omits a web page, which comes from a load
+// balancer or another server.
 func probe(ctx context.Context, cl *http.Client, url string) (status int, text string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -129,6 +130,10 @@ func probe(ctx context.Context, cl *http.Client, url string) (status int, text s
 	}
 
 	defer resp.Body.Close() //nolint:errcheck // read only
+	if strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") {
+		return resp.StatusCode, "", nil
+	}
+
 	body, err := io.ReadAll(io.LimitReader(resp.Body, 1024))
 	return resp.StatusCode, strings.TrimSpace(string(body)), err
 }

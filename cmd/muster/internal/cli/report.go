@@ -252,11 +252,15 @@ func (r *report) finish(result error) {
 		r.note("%s", note)
 	}
 
+	r.line.clear()
+	r.s.noteWarnings(r.outcome.Warnings)
+
 	switch {
 	case r.progress.ID != "":
 		r.note("%s", r.summary(result))
 		r.noteNextSteps()
-	case result != nil, r.s.rollout.HasChanges(), len(r.s.paused)+len(r.outcome.Notes) > 0, r.s.awaitsMachines():
+	case result != nil, r.s.rollout.HasChanges(), r.s.awaitsMachines(),
+		len(r.s.paused)+len(r.outcome.Notes)+len(r.outcome.Warnings) > 0:
 	case !slices.Contains([]string{"create", "delete", "forget", "show"}, r.s.verb):
 		r.note("No host needed a change.")
 	}

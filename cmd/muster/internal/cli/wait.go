@@ -217,6 +217,8 @@ func (s *session) checkSiteApplied(org, site string) error {
 		s.note("%s", output.OneLine(note))
 	}
 
+	s.noteWarnings(outcome.Warnings)
+
 	if outcome.State == model.OutcomeSucceeded {
 		return nil
 	}
