@@ -310,7 +310,7 @@ start_init_script() {
 	"$init_script" start </dev/null
 	echo "Waiting for the agent to connect"
 	deadline=$(($(date +%s) + wait))
-	until [ -e "$identity" ] && muster-agent doctor >"$work/log" 2>&1 && grep -q '^The agent is running' "$work/log"; do
+	until [ -e "$identity" ] && muster-agent doctor -o json >"$work/log" 2>&1 && grep -q '"running": *true' "$work/log"; do
 		if tail -c "+$((logged + 1))" "$log" | grep '^muster-agent: ' >&2; then
 			if [ ! -e "$identity" ]; then # it would repeat the refused request for ever
 				remove_init_script
