@@ -61,10 +61,7 @@ func (c *call) record(at scope, object string) model.AuditRecord {
 	// If the change needed an approval or was declared an emergency, c.gates.audited says so.
 	rec.Message = cmp.Or(c.summary, verb+" "+subject) + c.gates.audited
 	rec.Approver = c.gates.approver
-	if c.summarizesRollout {
-		rec.Started = c.rollout.ID
-	}
-
+	rec.Started = c.summarizedRollout
 	return rec
 }
 

@@ -46,7 +46,7 @@ func startSteps(c *call, tx *state.Tx, at scope, req rollout.RunRequest) (err er
 	}
 
 	c.summary = "rollout " + c.rollout.ID + ": " + c.rollout.Title
-	c.summarizesRollout = true
+	c.summarizedRollout = c.rollout.ID
 	return nil
 }
 

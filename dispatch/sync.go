@@ -186,7 +186,7 @@ func syncState(s wire.SyncState) agents.SyncState {
 				result.Error = errorText
 				errorText = ""
 
-				// Of the undone steps, only the one that reports the rollback has an error.
+				// An undone step has an error only if it reports the rollback.
 				result.Remarks.UndoReport = result.Status == wire.StatusUndone && result.Error != ""
 			}
 

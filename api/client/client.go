@@ -65,6 +65,8 @@ type Config struct {
 	CLIVersion string
 	// Warn gets the warnings of a response. It may be nil, and may be called concurrently.
 	Warn func(warnings []string)
+	// Emergency is called for each request that declares an emergency. It may be nil, and may be called concurrently.
+	Emergency func()
 	// Revision gets the number of the revision that a request has created. It may be nil, and may be called concurrently.
 	Revision func(number int)
 	// AwaitedBy gets the name of each environment that receives such a revision only by promotion. It may be nil, and may
@@ -156,6 +158,7 @@ func (c *Client) DryRun() *Client {
 	out := *c
 	out.cfg.DryRun = true
 	out.cfg.Warn = nil
+	out.cfg.Emergency = nil
 	out.rollout = nil
 	out.review = nil
 	return &out
@@ -321,6 +324,10 @@ func (c *Client) target(op Op) (spec.Route, string, error) {
 		maps.DeleteFunc(query, func(name string, _ []string) bool {
 			return name != spec.ParamAt && name != spec.ParamEmergency && !route.HasParam(name)
 		})
+
+		if query.Has(spec.ParamEmergency) && c.cfg.Emergency != nil {
+			c.cfg.Emergency()
+		}
 	} else if id := op.Params[pinnedHost]; id != "" {
 		query.Set(pinnedHost, id)
 	}

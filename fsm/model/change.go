@@ -25,7 +25,7 @@ type Task struct {
 	OrderNum    int         `json:"orderNum,omitempty"` // from 0 without gaps
 	Description string      `json:"description"`
 	Outcome     TaskOutcome `json:"outcome,omitempty"`
-	Error       string      `json:"error,omitempty"`    // for people; never empty when the status is ERROR
+	Error       string      `json:"error,omitempty"`    // never empty when the status is ERROR
 	Resolved    bool        `json:"resolved,omitempty"` // it failed, and a later change, which may be deleted, repaired it
 	Changed     bool        `json:"changed,omitempty"`
 	Output      string      `json:"output,omitempty"`

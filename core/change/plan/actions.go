@@ -478,6 +478,8 @@ func Refresh(was, is revision.View, change *model.Change) Draft {
 	draft := Retry(is, host, change, false)
 	draft.Description = change.Description
 	draft.Retries = change.Retries
+	draft.Attempt = change.Attempt
+	draft.FirstDescription = change.FirstDescription
 	for i := range draft.Tasks {
 		task := &draft.Tasks[i]
 		if task.Verb != VerbApply || task.Content != "" {

@@ -109,7 +109,11 @@ func (t *Transition) addRetry(parts []part, appID string, rest Draft, isPlanned 
 	var older Draft
 	if !isPlanned {
 		older = parts[i].Draft
-		parts[i].Draft = Draft{Description: rest.Description}
+		parts[i].Draft = Draft{
+			Description:      rest.Description,
+			Attempt:          rest.Attempt,
+			FirstDescription: rest.FirstDescription,
+		}
 	}
 
 	planned := len(parts[i].Tasks)

@@ -17,25 +17,42 @@ type part struct {
 
 // join appends the parts to the draft, and describes it.
 func (d *Draft) join(parts []part) {
-	const maxDescribed = 3
-
 	// The agent stops at the first failure, so an application that cannot be expanded goes last.
 	isFailure := func(p part) bool { return p.Tasks[0].Type == typeApplications }
 	parts = slices.Concat(slices.DeleteFunc(slices.Clone(parts), isFailure),
 		slices.DeleteFunc(parts, func(p part) bool { return !isFailure(p) }))
 
-	var descriptions []string
+	var descriptions, firstDescriptions []string
 	for _, p := range parts {
 		d.append(p.Draft, func(*model.Task) bool { return true })
-		if !slices.Contains(descriptions, p.Description) {
-			descriptions = append(descriptions, p.Description)
+		d.Attempt = max(d.Attempt, p.Attempt)
+		descriptions = append(descriptions, p.Description)
+		firstDescriptions = append(firstDescriptions, cmp.Or(p.FirstDescription, p.Description))
+	}
+
+	d.Description = joinDescriptions(descriptions)
+	if d.Attempt > 0 {
+		d.FirstDescription = joinDescriptions(firstDescriptions)
+	}
+}
+
+// joinDescriptions lists the first few different descriptions, and counts the others.
+func joinDescriptions(all []string) string {
+	const maxDescribed = 3
+
+	var distinct []string
+	for _, description := range all {
+		if !slices.Contains(distinct, description) {
+			distinct = append(distinct, description)
 		}
 	}
 
-	d.Description = strings.Join(descriptions[:min(len(descriptions), maxDescribed)], "; ")
-	if more := len(descriptions) - maxDescribed; more > 0 {
-		d.Description += fmt.Sprintf("; and %d more", more)
+	text := strings.Join(distinct[:min(len(distinct), maxDescribed)], "; ")
+	if more := len(distinct) - maxDescribed; more > 0 {
+		text += fmt.Sprintf("; and %d more", more)
 	}
+
+	return text
 }
 
 // append adds the tasks of another draft for which keep returns true.

@@ -123,6 +123,7 @@ func (s *session) clientOf(apiRoot string) (*client.Client, error) {
 		DryRun:    s.peek("dry-run") == "true",
 		Waves:     query,
 		Warn:      s.noteWarnings,
+		Emergency: func() { s.text("emergency") }, // marks the flag as used
 		Revision:  s.revisions.add,
 		AwaitedBy: s.revisions.addAwaiting,
 		Plan:      s.peek("plan"),

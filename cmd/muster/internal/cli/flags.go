@@ -153,6 +153,11 @@ func (s *session) peek(flag string) string {
 // noteUnusedFlags warns of each flag that the command has not read. --yes is exempt: scripts give it in case there is a
 // question.
 func (s *session) noteUnusedFlags() {
+	// Only the real request declares an emergency.
+	if s.peek("dry-run") == "true" {
+		s.text("emergency")
+	}
+
 	s.visitPassedFlags(func(f *pflag.Flag) {
 		if v, ok := f.Value.(*watchedValue); ok && !v.read.Load() && f.Name != "yes" {
 			s.warn("--%s has no effect here", f.Name)

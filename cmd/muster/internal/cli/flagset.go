@@ -218,7 +218,7 @@ func schedulingFlags(f *pflag.FlagSet) {
 // --emergency and --at. A time without a zone is local time.
 func (s *session) writeParameters() (url.Values, error) {
 	query := s.waves()
-	if reason := s.text(spec.ParamEmergency); reason != "" {
+	if reason := s.peek(spec.ParamEmergency); reason != "" {
 		query.Set(spec.ParamEmergency, reason)
 	}
 

@@ -130,7 +130,8 @@ func (s *session) lookUpHost(given string) (model.HostSummary, error) {
 	hosts = slices.DeleteFunc(hosts, func(h model.HostSummary) bool { return env != "" && h.Environment != env })
 	switch {
 	case len(hosts) == 0:
-		return model.HostSummary{}, model.Errorf(model.NotFound, "there is no host %q", given)
+		return model.HostSummary{}, model.Errorf(model.NotFound, "there is no host %q", given).
+			WithKind(model.KindNoHost, given)
 	case len(hosts) > 1:
 		return model.HostSummary{}, usagef("%d hosts are named %q: specify one of %s",
 			len(hosts), name, someHosts(qualifiedNames(hosts)))

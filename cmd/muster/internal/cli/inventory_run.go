@@ -164,7 +164,8 @@ func inventoryRunSelector(s *session, command string) (string, error) {
 
 	for _, name := range nodes {
 		if !slices.ContainsFunc(hosts.Items, func(h model.HostSummary) bool { return strings.EqualFold(h.Name, name) }) {
-			return "", model.Errorf(model.NotFound, "there is no host %q: see muster host list", name)
+			return "", model.Errorf(model.NotFound, "there is no host %q: see muster host list", name).
+				WithKind(model.KindNoHost, name)
 		}
 	}
 
