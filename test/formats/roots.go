@@ -109,6 +109,7 @@ func namedFormats() map[string]string {
 		"agent/identity":      "agent.Identity",
 		"agent/journal":       "agent/journal.record",
 		"agent/keys":          "agent.keys",
+		"agent/launch-report": "agent/session.launchReport",
 		"agent/originals":     "agent/ownership.record",
 		"agent/package-times": "agent/updates.period",
 		"agent/pause":         "agent.localPause",

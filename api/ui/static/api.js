@@ -40,7 +40,7 @@ export const writes = signal(0);
 
 /** ApiError is a refused request. Its status is 0 if no answer came. */
 export class ApiError extends Error {
-  constructor(status, messages, headers = new Headers(), { code = "", paths = [], kind, subject } = {}) {
+  constructor(status, messages, headers = new Headers(), { code = "", paths = [], kind = "", subject = "" } = {}) {
     super(messages.join("; "));
     this.status = status;
     this.messages = messages;
