@@ -23,6 +23,7 @@ x-node: &node
     # Docker's networks. The nodes publish no port, and HAProxy replaces the header that names the client.
     MUSTER_TRUSTED_PROXIES: 10.0.0.0/8,172.16.0.0/12,192.168.0.0/16
   secrets: [bootstrap-secret, admin-password]
+  tmpfs: ["/tmp:mode=1777"] # for commands such as muster backup save and muster cluster debug
   stop_grace_period: 30s
   healthcheck:
     test: [CMD, muster, cluster, health]
