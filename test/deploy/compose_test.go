@@ -8,13 +8,36 @@ import (
 	"testing"
 )
 
+func TestComposeWithEmbeddedBusAtAnotherAddress(t *testing.T) {
+	t.Parallel()
+	r := newComposeRig(t, "haproxy")
+	r.url = "http://127.0.0.2:9000"
+	r.up("PUBLIC_HOST=127.0.0.2 API_PORT=9000 BUS_PORT=9671")
+	r.enroll()
+	r.useHost()
+
+	// The nodes record the client's address, not the load balancer's.
+	const addresses = "docker inspect -f '{{range .NetworkSettings.Networks}}{{.Gateway}} {{.IPAddress}}{{end}}' "
+	gateway, balancer, _ := strings.Cut(strings.TrimSpace(r.sh(addresses+"$(deploy/compose/compose ps -q haproxy)")), " ")
+	if audit := r.sh("muster audit list --org acme -o json"); !strings.Contains(audit, gateway) ||
+		strings.Contains(audit, balancer) {
+		t.Errorf("the audit log must have the address %s, and not %s:\n%s", gateway, balancer, audit)
+	}
+
+	// The image's own command line works in a container with a read-only root.
+	r.sh(`deploy/compose/compose exec -T n1 muster backup save - --user admin --password-file /run/secrets/admin-password >backup
+		muster backup verify backup`)
+}
+
 func TestComposeWithRabbitMQ(t *testing.T) {
 	t.Parallel()
 	r := newComposeRig(t, "haproxy", "rabbitmq")
 	r.up("BUS=rabbitmq")
 	r.enroll("SSL_CERT_FILE=deploy/compose/secrets/rabbit.crt")
-	r.wait("the broker's agent and policies",
-		`deploy/compose/compose exec -T rabbitmq sh -c 'rabbitmqctl list_queues name policy' | grep '^agent\..*agents'`)
+	r.useHost()
+	r.wait("the broker's queues and their policies",
+		`deploy/compose/compose exec -T rabbitmq sh -c 'rabbitmqctl list_queues name policy' >queues
+		cat queues; grep '^agent\..*agents$' queues; grep '^muster\.replies.*shared$' queues`)
 
 	for _, line := range []string{"GET /metrics", "POST /bus/auth/user", "POST //bus/%61uth/user"} {
 		method, path, _ := strings.Cut(line, " ")

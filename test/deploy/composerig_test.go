@@ -28,7 +28,6 @@ import (
 
 const (
 	composeRepository = "../.."
-	composeURL        = "http://127.0.0.1:8000"
 	composeLimit      = 5 * time.Minute
 )
 
@@ -37,6 +36,7 @@ type composeRig struct {
 	t    *testing.T
 	box  *sandbox.Sandbox
 	path string // PATH of commands
+	url  string // of the load balancer
 	http *http.Client
 }
 
@@ -55,6 +55,7 @@ func newComposeRig(t *testing.T, images ...string) *composeRig {
 		t:    t,
 		box:  box,
 		path: testenv.Programs(t) + ":" + compose + ":/usr/sbin:/usr/bin",
+		url:  "http://127.0.0.1:8000",
 		http: &http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: box.Dial}},
 	}
 
@@ -153,7 +154,7 @@ func (r *composeRig) password() string {
 func (r *composeRig) client(retryFor time.Duration) *client.Client {
 	r.t.Helper()
 	c, err := client.New(client.Config{
-		URL:      composeURL + "/api",
+		URL:      r.url + "/api",
 		User:     "admin",
 		Password: r.password(),
 		HTTP:     r.http,
@@ -170,7 +171,7 @@ func (r *composeRig) client(retryFor time.Duration) *client.Client {
 func (r *composeRig) request(method, path string) (status int, body []byte) {
 	r.t.Helper()
 	r.until(method+" "+path, func(ctx context.Context) error {
-		req, err := http.NewRequestWithContext(ctx, method, composeURL+path, nil)
+		req, err := http.NewRequestWithContext(ctx, method, r.url+path, nil)
 		if err != nil {
 			return err
 		}
@@ -229,7 +230,7 @@ func (r *composeRig) enroll(variables ...string) {
 	// A file that this process has written may still be open in a child.
 	r.sh("install agent.new agent; mv token.new token")
 	_, bus, _ := strings.Cut(token.Line, " --bus ")
-	run := " ./agent run --name web1 --token-file token --state $PWD/state --root $PWD/root --simulate --bus " +
+	run := " ./agent run --name web1 --token-file token --state $PWD/state --root $PWD/root --bus " +
 		strings.TrimSuffix(bus, ")")
 	r.box.Start(r.t, "agent", "sh", "-c", strings.Join(variables, " ")+run)
 	r.until("the host", func(ctx context.Context) error {
@@ -250,4 +251,11 @@ func (r *composeRig) askAgent() {
 	r.wait("a response of the agent",
 		"muster inventory run facts -n web1 --org acme --env Prod --full --timeout 30s --wait-offline | grep "+
 			"'kernelName: linux'")
+}
+
+// useHost applies a site to the enrolled host, and opens a session there.
+func (r *composeRig) useHost() {
+	r.t.Helper()
+	r.sh("root=root" + applySiteScript)
+	r.sh("muster ssh root@Prod/web1 --org acme -- 'echo $((6 * 7))' | grep -x 42")
 }
