@@ -4,7 +4,9 @@ package deploy_test
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
+	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -12,11 +14,27 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// composeDelay is the longest that a write may take while one node is replaced or frozen.
-const composeDelay = 5 * time.Second
+// The longest that a write may take while one node is replaced or frozen.
+const (
+	replacedDelay = 5 * time.Second
+	frozenDelay   = 6 * time.Second // HAProxy gives the node four seconds
+)
+
+// keyedTransport gives each write an idempotency key, which allows HAProxy to repeat it.
+type keyedTransport struct{ http.RoundTripper }
+
+func (k keyedTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	if req.Method != http.MethodGet {
+		req = req.Clone(req.Context())
+		req.Header.Set(spec.HeaderIdempotencyKey, rand.Text())
+	}
+
+	return k.RoundTripper.RoundTrip(req)
+}
 
 // composeWriter writes through the load balancer, and never repeats a request.
 type composeWriter struct {
@@ -24,8 +42,8 @@ type composeWriter struct {
 	wrote atomic.Int64
 }
 
-// during writes from before until after do. No write may fail or take longer than composeDelay.
-func (w *composeWriter) during(name string, do func()) {
+// during writes from before until after do. No write may fail or take longer than delay.
+func (w *composeWriter) during(name string, delay time.Duration, do func()) {
 	c := w.client(0)
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var wg sync.WaitGroup
@@ -52,8 +70,8 @@ func (w *composeWriter) during(name string, do func()) {
 			}
 
 			w.t.Logf("%s: the slowest write took %s", name, slowest.Round(time.Millisecond))
-			if slowest > composeDelay {
-				w.t.Errorf("%s: a write took more than %s", name, composeDelay)
+			if slowest > delay {
+				w.t.Errorf("%s: a write took more than %s", name, delay)
 			}
 		})
 	}
@@ -84,7 +102,10 @@ func TestComposeFailsNoWriteWhenNodesAreReplacedOrFrozen(t *testing.T) {
 
 	const list = "deploy/compose/compose ps -q n1 n2 n3"
 	before := strings.Fields(r.sh(list))
-	w.during("upgrade", func() { r.sh("docker tag muster:1.0.0 muster:next; MUSTER_IMAGE=muster:next deploy/compose/up") })
+	w.during("upgrade", replacedDelay, func() {
+		r.sh("docker tag muster:1.0.0 muster:next; MUSTER_IMAGE=muster:next deploy/compose/up")
+	})
+
 	after := r.sh(list)
 	for _, id := range before {
 		if strings.Contains(after, id) {
@@ -108,7 +129,12 @@ func TestComposeFailsNoWriteWhenNodesAreReplacedOrFrozen(t *testing.T) {
 	})
 
 	r.wait("HAProxy to use the follower", "muster cluster status -o jsonpath={.node} | grep "+follower)
-	w.during("freeze", func() { r.sh("deploy/compose/compose pause " + follower) })
+
+	// A frozen node may still run a write that it has received, so only a write with a key can go to another node.
+	transport := r.http.Transport
+	r.http.Transport = keyedTransport{transport}
+	w.during("freeze", frozenDelay, func() { r.sh("deploy/compose/compose pause " + follower) })
+	r.http.Transport = transport
 	r.askAgent()
 	r.sh("deploy/compose/compose unpause " + follower)
 
