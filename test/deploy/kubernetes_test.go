@@ -72,6 +72,47 @@ func (s *kubeSite) install() {
 	s.sh("grep 'BEGIN AGE ENCRYPTED FILE' muster.keys")
 	s.enroll("hub", "amqps://"+s.serviceIP("muster-bus")+":5671")
 	s.check(3)
+	s.applySite()
+	s.scrapeLikeServiceMonitor()
+}
+
+// applySite applies a site through the API's Service.
+func (s *kubeSite) applySite() {
+	s.sh(fmt.Sprintf("echo %s >password; root=%s/root\n", s.password, s.host) +
+		"export MUSTER_SERVER=" + s.url + " MUSTER_USER=admin MUSTER_PASSWORD_FILE=password" + applySiteScript)
+}
+
+// scrapeLikeServiceMonitor does what Prometheus would do with the chart's ServiceMonitor. It must find each node once,
+// under the job name that the alerts expect.
+func (s *kubeSite) scrapeLikeServiceMonitor() {
+	s.sh(`helm -n muster template muster deploy/helm/muster -f values.yaml --set serviceMonitor.enabled=true \
+			-s templates/servicemonitor.yaml | kubectl label --local -f - rendered=yes -o json >monitor.json
+		selector=$(jq -r '.spec.selector.matchLabels | to_entries | map("\(.key)=\(.value)") | join(",")' monitor.json)
+
+		# An EndpointSlice has the labels of its Service.
+		kubectl -n muster get endpointslices -l "$selector" -o json | jq -r --argjson spec "$(jq .spec monitor.json)" '
+			.items[] | .metadata.labels[$spec.jobLabel] as $job | (.ports[] | select(.name == $spec.endpoints[0].port).port) as $port |
+			.endpoints[] | "\($job) \(.targetRef.name) \(.addresses[0]):\($port)"' | sort >targets`)
+
+	got := s.sh(`while read -r job pod address; do
+		echo "$job" "$pod" "$(curl -fsS "http://$address/metrics" | grep ^muster_cluster_has_leader)"
+	done <targets`)
+	var want []string
+	for i := range 3 {
+		want = append(want, fmt.Sprintf("muster muster-%d muster_cluster_has_leader 1", i))
+	}
+
+	if got != strings.Join(want, "\n") {
+		s.t.Errorf("the targets of the ServiceMonitor are\n%s\nwant\n%s", got, strings.Join(want, "\n"))
+	}
+}
+
+// followIngress sends a request to the Service and port that the Ingress names, as a controller would.
+func (s *kubeSite) followIngress() {
+	s.sh(`backend=$(kubectl -n muster get ingress muster -o jsonpath='{.spec.rules[0].http.paths[0].backend.service}')
+		address=$(kubectl -n muster get service "$(jq -r .name <<<"$backend")" -o json |
+			jq -r --argjson backend "$backend" '.spec | "\(.clusterIP):\(.ports[] | select(.name == $backend.port.name).port)"')
+		curl -fsS -H 'Host: muster.example.org' -u "admin:$(cat password)" "http://$address/api/organizations" | grep acme`)
 }
 
 // client returns a client of the API's Service that never repeats a request.
@@ -236,6 +277,7 @@ func (s *kubeSite) upgrade() {
 		s.underWrites(func() { s.documented("backups.yaml") })
 	})
 	s.check(3)
+	s.followIngress()
 	if modes := s.sh("stat -c %a volumes/*/cluster/pki/cluster-keys | xargs"); modes != "600 600 600" {
 		s.t.Errorf("after a restart the keys have the modes %s", modes)
 	}
@@ -345,4 +387,5 @@ func (s *kubeSite) installWithRabbitMQ() {
 	s.signIn()
 	s.enroll("rabbit", "amqps://"+kubeNodeIP+":5671")
 	s.check(3)
+	s.applySite()
 }
