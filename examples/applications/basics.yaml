@@ -8,6 +8,10 @@ files:
     content: |
       ${_host.name} (${_host.environment}) is managed by Muster.
 ini:
-  - {path: /etc/systemd/journald.conf, section: Journal, key: SystemMaxUse, value: "${journal_size}"}
+  - path: /etc/systemd/journald.conf
+    section: Journal
+    key: SystemMaxUse
+    value: "${journal_size}"
+    notify: restart systemd-journald
 sysctl:
   - {key: net.ipv4.tcp_syncookies, value: 1}
