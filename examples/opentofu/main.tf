@@ -12,10 +12,11 @@ resource "terraform_data" "muster_host" {
   for_each         = var.servers
   triggers_replace = each.value
 
-  # The token passes through a pipe, so it never reaches OpenTofu's state.
+  # The token passes through a pipe, so it never reaches OpenTofu's state. A new server's host key is unknown, so ssh
+  # trusts the first one that it sees. If your cloud tells you the key, add it to known_hosts instead.
   provisioner "local-exec" {
     interpreter = ["bash", "-o", "pipefail", "-c"]
-    command     = "muster token create --env Prod --label tier=web --uses 1 --expires 10m | ssh \"root@$ADDRESS\" sh"
+    command     = "muster token create --env Prod --label tier=web --uses 1 --expires 10m | ssh -o StrictHostKeyChecking=accept-new \"root@$ADDRESS\" sh"
     environment = { ADDRESS = each.value }
   }
 
