@@ -39,6 +39,22 @@ func TestExampleSiteTakesAnEmptyHypervisorToAPage(t *testing.T) {
 [ -z "$(virsh -c lxc:///system list --all --name)$(muster host list -o name)" ]`)
 }
 
+func TestExamplePlatformCreatesAVirtualMachine(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, 1)
+	r.must(hypervisor.Image{Repository: repository}.Write(t.Context(), r.Pool+"/debian.img"))
+	r.must(os.CopyFS(r.dir+"/examples", os.DirFS(repository+"/examples")))
+
+	// The lab may lack KVM.
+	r.sh(`muster apply examples --yes
+		muster setting set libvirt.type=qemu --platform kvm
+		muster distribution create debian --setting image=debian.img
+		muster host create web1 --platform kvm --distribution debian
+		muster machine provision web1`)
+	r.sh("muster host show web1 -o wide", "READY")
+	r.sh("virsh -c qemu:///system dumpxml web1", ">2097152</memory>", ">2</vcpu>")
+}
+
 func TestEC2MachineOfASiteSurvivesARefusedDestruction(t *testing.T) {
 	t.Parallel()
 	r := newEC2Rig(t, 1)

@@ -186,7 +186,7 @@ func fullParts() []part {
 			tests: []selector{
 				lab("./test/demoprovision", "TestDocumentedCommands*", "TestVirtualMachineWithoutAgent*", "TestLXD*",
 					"TestEmptyUEFIMachine*", "TestDemoInstallsAnEmptyMachine*", "TestScriptForWindows*",
-					"TestExampleSiteServesItsPage*"),
+					"TestExampleSiteServesItsPage*", "TestExamplePlatform*"),
 				lab("./test/provisioning", "TestVirtualMachineEnrollsBySeed*", "TestImageOfAVirtualMachine*", "TestSSH*",
 					"TestAgentDriverKeepsTheContract*"),
 				lab("./test/e2e", "TestUnknownMachineBoots*"),
@@ -206,6 +206,7 @@ func fullParts() []part {
 			summary: "the Helm chart in a single-node Kubernetes cluster",
 			setup: []string{
 				"containerd runc containernetworking-plugins tini nftables iproute2 openssl gcc libc6-dev rabbitmq-server",
+				"curl jq",
 				"--conda helm kubernetes",
 			},
 			tests: []selector{lab("./test/deploy", "TestKubernetes")},
@@ -225,7 +226,7 @@ func fullParts() []part {
 		{
 			name:    "services",
 			summary: "all other lab tests: RabbitMQ, HAProxy, mail, OpenID, S3, SOPS, Prometheus, full disks",
-			setup:   []string{setupLab, "zsh fish", "--conda osv-scanner sops"},
+			setup:   []string{setupLab, "zsh fish gh", "--conda osv-scanner sops"},
 			tests:   []selector{lab("./..."), untagged("./cmd/muster/internal/cli", "TestCompletionScripts")},
 		},
 		{
