@@ -93,6 +93,28 @@ func dashboardQueries(t *testing.T) (queries []string) {
 	return queries
 }
 
+type alertRule struct {
+	Alert, Expr string
+	Annotations map[string]string
+}
+
+// alertRules returns the rules of a file in rulesDir.
+func alertRules(t *testing.T, file string) (rules []alertRule) {
+	t.Helper()
+	var doc struct {
+		Groups []struct{ Rules []alertRule }
+	}
+	if err := yaml.Unmarshal([]byte(read(t, filepath.Join(rulesDir, file))), &doc); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, group := range doc.Groups {
+		rules = append(rules, group.Rules...)
+	}
+
+	return rules
+}
+
 // ruleTests returns for each alert whether its tests expect it to fire: true, false, or both.
 func ruleTests(t *testing.T, file string) map[string][]bool {
 	t.Helper()
@@ -123,32 +145,17 @@ func TestEachAlertHasRuleTestAndRunbookAndUsesExistingMetrics(t *testing.T) {
 	t.Parallel()
 	var alerts []string
 	for file, section := range map[string]string{"alerts": ofNode, "organization-alerts": ofOrganization} {
-		var doc struct {
-			Groups []struct {
-				Rules []struct {
-					Alert, Expr string
-					Annotations map[string]string
-				}
-			}
-		}
-
-		if err := yaml.Unmarshal([]byte(read(t, filepath.Join(rulesDir, file+".yml"))), &doc); err != nil {
-			t.Fatal(err)
-		}
-
 		fires := ruleTests(t, filepath.Join(rulesDir, file+"_test.yml"))
-		for _, group := range doc.Groups {
-			for _, r := range group.Rules {
-				alerts = append(alerts, r.Alert)
-				expectExisting(t, r.Expr, section)
-				if !slices.Contains(fires[r.Alert], true) || !slices.Contains(fires[r.Alert], false) {
-					t.Errorf("%s needs a rule test in which it fires, and one in which it does not", r.Alert)
-				}
+		for _, r := range alertRules(t, file+".yml") {
+			alerts = append(alerts, r.Alert)
+			expectExisting(t, r.Expr, section)
+			if !slices.Contains(fires[r.Alert], true) || !slices.Contains(fires[r.Alert], false) {
+				t.Errorf("%s needs a rule test in which it fires, and one in which it does not", r.Alert)
+			}
 
-				if link := r.Annotations["runbook_url"]; !strings.HasSuffix(link,
-					"/docs/reference/runbooks.md#"+strings.ToLower(r.Alert)) {
-					t.Errorf("%s links to the runbook %q", r.Alert, link)
-				}
+			if link := r.Annotations["runbook_url"]; !strings.HasSuffix(link,
+				"/docs/reference/runbooks.md#"+strings.ToLower(r.Alert)) {
+				t.Errorf("%s links to the runbook %q", r.Alert, link)
 			}
 		}
 	}

@@ -38,7 +38,10 @@ func TestPrometheusNoticesFaultsAndFillsTheDashboard(t *testing.T) {
 		Dir:             dir,
 		Bus:             fmt.Sprintf("amqp://orchestrator@127.0.0.1:%d", ports[0]),
 		BusPasswordFile: rabbittest.PasswordFile(t),
-		Args:            []string{"--local-backup-every", "2s", "--local-backup-keep", "2", "--webhook-allow", "127.0.0.1"},
+		Args: []string{
+			"--local-backup-every", "2s", "--local-backup-keep", "2", "--webhook-allow", "127.0.0.1",
+			"--audit-url", "http://127.0.0.1:1/",
+		},
 	})
 
 	p := r.startPrometheus("prometheus.yml", "alerts.yml",
@@ -59,11 +62,14 @@ func TestPrometheusNoticesFaultsAndFillsTheDashboard(t *testing.T) {
 	promtool(t, r.organizationMetrics(), "check", "metrics")
 	tenant.waitForData(`ALERTS{alertname="MusterHostsFailed",alertstate="firing",environment="production"}`)
 
+	p.waitForData(`ALERTS{alertname="MusterAuditExportFails",alertstate="firing"}`)
 	p.noticed("MusterAgentsGone", "", func() { p.must(agent.Stop()) }, func() { p.must(agent.Start()) })
 	p.noticed("MusterBusDown", "", func() { broker.Ctl(t, "stop_app") }, func() { broker.Ctl(t, "start_app") })
 	p.failBackups(r.Nodes[1])
 	p.fillDisk(r.Nodes[2], disk)
 	p.loseNodes()
+	p.waitForSeriesOfAlerts("alerts.yml")
+	tenant.waitForSeriesOfAlerts("organization-alerts.yml")
 }
 
 func (r rig) must(err error) {
@@ -188,6 +194,7 @@ func (p prometheus) loseNodes() {
 	first := p.Nodes[(leader+1)%3]
 	second := p.Nodes[(leader+2)%3]
 	p.noticed("MusterNodeDown", instance(first), first.Kill, func() {
+		p.waitForData(`ALERTS{alertname="MusterMemberUnhealthy",alertstate="firing",member="` + first.Name + `"}`)
 		p.waitForData(`ALERTS{alertname="MusterNoFailureTolerance",alertstate="firing"}`)
 		p.noticed("MusterNoLeader", instance(p.Nodes[leader]), second.Kill, func() {
 			p.checkWithoutLeader(leader)

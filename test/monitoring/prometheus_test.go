@@ -128,3 +128,14 @@ func (p prometheus) noticed(alert, labels string, cause, mend func()) {
 	p.waitForData("absent(" + firing + ")")
 	p.t.Logf("%s fired and ended", alert)
 }
+
+// waitForSeriesOfAlerts waits until each selector in a file of rules matches a series. The rule tests invent their
+// series, so they can't notice a label or a value that no node reports.
+func (p prometheus) waitForSeriesOfAlerts(file string) {
+	p.t.Helper()
+	for _, rule := range alertRules(p.t, file) {
+		for _, selector := range submatches(`\b((?:muster_\w+|process_\w+|up\b)(?:\{[^}]*\})?)`, rule.Expr) {
+			p.waitForData("count_over_time(" + selector + "[1h])")
+		}
+	}
+}
