@@ -51,7 +51,9 @@ func TestAgentInstallsAndWorksWithoutSystemd(t *testing.T) {
 		r.muster("app", "install", "app", m.name)
 
 		// The daemon outlives the agent, and the agent is started again after a crash.
+		r.write("/etc/muster-agent/environment", "NO_PROXY=example.org\n")
 		r.sh("/etc/init.d/muster-agent restart")
+		r.waitSh("grep -zx NO_PROXY=example.org /proc/$(pgrep -xf '/usr/bin/muster-agent run')/environ")
 		r.waitSh("pkill -9 -xf '/usr/bin/muster-agent run'")
 		r.sh("kill -9 $(cat /run/sleeper.pid)")
 		r.waitMuster([]string{"drift", "list", m.name}, "sleeper")

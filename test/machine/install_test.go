@@ -193,8 +193,20 @@ muster org create acme
 muster env create Prod
 muster token create > /etc/muster-agent/token
 echo 'bus: amqps://localhost:5671' > /etc/muster-agent/agent.yaml
+echo NO_PROXY=example.org > /etc/muster-agent/environment
 systemctl start muster-agent`)
 	r.waitSh(connected)
+	r.sh("grep -zx NO_PROXY=example.org /proc/$(systemctl show -P MainPID muster-agent)/environ")
+
+	// Both programs do their work within the restrictions of their units.
+	r.write("/root/site/muster.yaml", `site: shop
+applications: {motd: {files: [{path: /etc/motd, content: "managed ${_host.name}"}]}}
+roles: {all: {hosts: "*", applications: [motd]}}
+`)
+	r.sh(login + "cd /root; muster plan site; muster apply site --yes; muster backup save backup")
+	r.expect("cat /etc/motd", "managed web1")
+	r.sh("systemctl reload muster")
+	r.waitSh("journalctl -u muster | grep 'SIGHUP: read the log level'")
 
 	r.sh("apt-get -qy install /root/new/*.deb; grep ^advertise /etc/muster/server.yaml")
 	r.expect("readlink /proc/$(systemctl show -P MainPID muster)/exe", "/usr/bin/muster") // not the deleted file
