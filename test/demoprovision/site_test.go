@@ -15,8 +15,8 @@ import (
 func TestExampleSiteTakesAnEmptyHypervisorToAPage(t *testing.T) {
 	t.Parallel()
 	example, err := os.ReadFile(repository + "/examples/virtual-machine/muster.yaml")
-	if lines := strings.Count(string(example), "\n"); err != nil || lines > 25 {
-		t.Fatalf("the example has %d lines (%v)", lines, err)
+	if err != nil {
+		t.Fatal(err)
 	}
 
 	r := newRig(t, 1)

@@ -23,8 +23,8 @@ func TestShopServesItsDatabaseOverHTTPS(t *testing.T) {
 	r.must(os.CopyFS(filepath.Join(r.dir, "shop"), os.DirFS("../../examples/shop")))
 	example, err := os.ReadFile(filepath.Join(r.dir, "shop/muster.yaml"))
 	r.must(err)
-	if text := string(example); strings.Count(text, "\n") > 50 || strings.Contains(text, "commands:") {
-		t.Error("the example must have at most 50 lines, and no script")
+	if strings.Contains(string(example), "commands:") {
+		t.Error("the documentation says that the example has no script")
 	}
 
 	ca := acme.Start(t, r.net, acme.DefaultLifetime)

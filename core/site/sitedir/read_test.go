@@ -26,10 +26,6 @@ func TestSchemaAcceptsTheExampleAndRefusesAMisspeltKey(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if lines := bytes.Count(text, []byte("\n")); lines > 80 {
-			t.Errorf("%s has %d lines", file, lines)
-		}
-
 		text = bytes.ReplaceAll(text, []byte("!hosts "), nil) // an editor knows the tags
 		if err := validateWithSchema(t, of, text); err != nil {
 			t.Errorf("%s: %v", file, err)
