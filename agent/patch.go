@@ -38,7 +38,7 @@ type Patcher interface {
 	Reboot(ctx context.Context) error
 	// WaitForBoot returns when the machine has started its services.
 	WaitForBoot(ctx context.Context)
-	// Verify returns an error if a package is unfinished, and otherwise a summary.
+	// Verify returns an error if a package is unfinished, and otherwise whether the services can be checked.
 	Verify(ctx context.Context) (checksServices bool, err error)
 }
 

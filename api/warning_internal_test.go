@@ -13,7 +13,7 @@ import (
 func TestWarningsFitThroughAProxy(t *testing.T) {
 	t.Parallel()
 	for _, length := range []int{1, 500, 50_000} {
-		c := &call{header: http.Header{}}
+		c := &call{outcome: outcome{header: http.Header{}}}
 		for i := range 200 {
 			c.addWarnings([]string{fmt.Sprint(i, strings.Repeat("x", length))})
 		}

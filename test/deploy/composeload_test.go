@@ -18,11 +18,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// The longest that a write may take while one node is replaced or frozen.
-const (
-	replacedDelay = 5 * time.Second
-	frozenDelay   = 6 * time.Second // HAProxy gives the node four seconds
-)
+// composeDelay is the longest that a write may take while one node is replaced or frozen.
+const composeDelay = 5 * time.Second
 
 // keyedTransport gives each write an idempotency key, which allows HAProxy to repeat it.
 type keyedTransport struct{ http.RoundTripper }
@@ -42,8 +39,8 @@ type composeWriter struct {
 	wrote atomic.Int64
 }
 
-// during writes from before until after do. No write may fail or take longer than delay.
-func (w *composeWriter) during(name string, delay time.Duration, do func()) {
+// during writes from before until after do. No write may fail or take longer than composeDelay.
+func (w *composeWriter) during(name string, do func()) {
 	c := w.client(0)
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var wg sync.WaitGroup
@@ -70,8 +67,8 @@ func (w *composeWriter) during(name string, delay time.Duration, do func()) {
 			}
 
 			w.t.Logf("%s: the slowest write took %s", name, slowest.Round(time.Millisecond))
-			if slowest > delay {
-				w.t.Errorf("%s: a write took more than %s", name, delay)
+			if slowest > composeDelay {
+				w.t.Errorf("%s: a write took more than %s", name, composeDelay)
 			}
 		})
 	}
@@ -102,7 +99,7 @@ func TestComposeFailsNoWriteWhenNodesAreReplacedOrFrozen(t *testing.T) {
 
 	const list = "deploy/compose/compose ps -q n1 n2 n3"
 	before := strings.Fields(r.sh(list))
-	w.during("upgrade", replacedDelay, func() {
+	w.during("upgrade", func() {
 		r.sh("docker tag muster:1.0.0 muster:next; MUSTER_IMAGE=muster:next deploy/compose/up")
 	})
 
@@ -133,7 +130,7 @@ func TestComposeFailsNoWriteWhenNodesAreReplacedOrFrozen(t *testing.T) {
 	// A frozen node may still run a write that it has received, so only a write with a key can go to another node.
 	transport := r.http.Transport
 	r.http.Transport = keyedTransport{transport}
-	w.during("freeze", frozenDelay, func() { r.sh("deploy/compose/compose pause " + follower) })
+	w.during("freeze", func() { r.sh("deploy/compose/compose pause " + follower) })
 	r.http.Transport = transport
 	r.askAgent()
 	r.sh("deploy/compose/compose unpause " + follower)

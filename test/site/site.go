@@ -9,6 +9,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -90,6 +91,19 @@ func (n *Node) API() string { return n.URL() + "/api" }
 
 // BusURL returns the URL under which agents reach the node's embedded message bus.
 func (n *Node) BusURL() string { return "amqps://" + n.BusAddr }
+
+// Probe returns the HTTP status of a health endpoint of the node at address, or 0 without a response.
+func Probe(address, path string) int {
+	c := &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+	resp, err := c.Get("http://" + address + path)
+	if err != nil {
+		return 0
+	}
+
+	_, _ = io.Copy(io.Discard, resp.Body)
+	_ = resp.Body.Close()
+	return resp.StatusCode
+}
 
 // Events returns the end of the node's log, without the requests, which would crowd out everything else.
 func (n *Node) Events() string {

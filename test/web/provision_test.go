@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
@@ -207,7 +208,8 @@ func TestScreenOfQEMUIsDrawnUnderThePolicy(t *testing.T) {
 	waitForListener(t, vnc)
 	node, err := url.Parse(s.URL)
 	must(t, err)
-	proxy := httptest.NewUnstartedServer(&httputil.ReverseProxy{Transport: s.client().Transport, Rewrite: func(r *httputil.ProxyRequest) {
+	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} // both ends belong to this test
+	proxy := httptest.NewUnstartedServer(&httputil.ReverseProxy{Transport: transport, Rewrite: func(r *httputil.ProxyRequest) {
 		r.Out.URL.Scheme = node.Scheme
 		r.Out.URL.Host = node.Host
 		if strings.HasSuffix(r.In.URL.Path, "/web-01/machine/vnc/ws") {

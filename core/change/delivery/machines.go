@@ -134,7 +134,6 @@ func DeleteMachine(tx *state.Tx, orgID, hostID string) error {
 			"with muster machine forget --operation %s", work.Name, machine.ID)
 	}
 
-	// Passing true marks the order's unfinished tasks as interrupted.
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(hostID)) {
 		order, _ := state.Edit[model.Order](tx, id)
 		if err := agents.CloseOrder(tx, order, model.OutcomeInterrupted,

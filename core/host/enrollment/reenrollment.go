@@ -89,7 +89,6 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, 
 	token.HostID = hostID
 	token.MachineID = machine.ID
 
-	// Passing true marks the order's unfinished tasks as interrupted.
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(hostID)) {
 		order, _ := state.Edit[model.Order](tx, id)
 		text := "interrupted: " + why + " after this was sent to its agent"

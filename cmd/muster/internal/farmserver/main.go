@@ -1,7 +1,7 @@
 //go:build lab && linux
 
-// Command farmserver is "muster server" with a test's simulated machines as its only driver. It belongs to
-// test/lab/farm, which can't import package serve.
+// Command farmserver is "muster server" with a test's simulated machines, which it uses like "muster dev --simulate".
+// It belongs to test/lab/farm, which can't import package serve.
 package main
 
 import (
@@ -20,7 +20,8 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	cmd := serve.ServerCommand("dev", &drivers.Set{Any: farm.Driver(os.Getenv(farm.Variable))})
+	machines := &drivers.Set{ByClass: serve.RealDrivers(), Any: farm.Driver(os.Getenv(farm.Variable))}
+	cmd := serve.ServerCommand("dev", machines)
 	cmd.SetArgs(os.Args[2:]) // after "server"
 	if err := cmd.ExecuteContext(ctx); err != nil {
 		log.Fatal(err)

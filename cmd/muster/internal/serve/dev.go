@@ -257,7 +257,7 @@ func (d *dev) openMachines(cfgs []config) error {
 
 	d.machines = machines
 	for i := range cfgs {
-		cfgs[i].drivers = &drivers.Set{ByClass: realDrivers(), Any: d.machines}
+		cfgs[i].drivers = &drivers.Set{ByClass: RealDrivers(), Any: d.machines}
 	}
 
 	return nil

@@ -19,8 +19,8 @@ const platformAllowHelp = "what platforms can use in addition to public addresse
 	"network such as 10.1.0.0/16; local, for the node's own libvirt, all addresses and all programs; pxe, for network " +
 	"boot; or program.NAME, for a program in --driver-dir. A prefix such as acme=local limits an entry to one organization"
 
-// realDrivers returns the built-in provisioning drivers by class name.
-func realDrivers() map[string]drivers.Driver {
+// RealDrivers returns the built-in provisioning drivers by class name.
+func RealDrivers() map[string]drivers.Driver {
 	hypervisors := libvirt.New()
 	return map[string]drivers.Driver{
 		model.FreeDriver:  free.Driver{},
@@ -42,7 +42,7 @@ func (c *config) loadPrograms(ctx context.Context) error {
 		return usagef("--driver-dir: %w", err)
 	}
 
-	c.drivers = &drivers.Set{ByClass: realDrivers()}
+	c.drivers = &drivers.Set{ByClass: RealDrivers()}
 	maps.Copy(c.drivers.ByClass, programs)
 	return nil
 }
@@ -53,7 +53,7 @@ func (c *config) machines() drivers.Set {
 		return *c.drivers
 	}
 
-	return drivers.Set{ByClass: realDrivers()}
+	return drivers.Set{ByClass: RealDrivers()}
 }
 
 // platformReach parses --platform-allow, and returns what the named organization's platforms (the providers on which it
