@@ -72,7 +72,12 @@ func TestSignInReplacesAPlantedCookie(t *testing.T) {
 	p.Go("{O}/settings")
 	p.Fill("User name", s.User)
 	p.Fill("Password", s.Password)
-	p.Eval(`(document.cookie = "muster_session=` + planted.Token + `; path=/")`)
+	cookie := "muster_session=" + planted.Token + "; path=/"
+	if strings.HasPrefix(s.URL, "https:") {
+		cookie = "__Host-" + cookie + "; secure"
+	}
+
+	p.Eval(`(document.cookie = "` + cookie + `")`)
 	p.Click("Sign in")
 	p.See("Add environment")
 	wantAbsent(t, "the cookie", p.Eval("document.cookie"), planted.Token)

@@ -169,8 +169,8 @@ func TestHostileTextIsShownAsText(t *testing.T) {
 	p.See("Not connected")
 	check("the terminal")
 	site := *p.server
-	site.User = lab.shared.User
-	site.Password = lab.shared.Password
+	site.User = "admin"
+	site.Password = site.adminPassword
 	p = site.Open("/users")
 	for _, address := range []string{"/users", "/users/target", "/organizations"} {
 		p.Visit(address)

@@ -29,7 +29,8 @@ func TestGuideShowsWhichFileOfASimulatedMachineToEdit(t *testing.T) {
 
 // followGuide signs in as a new user of a new organization, and does what the guide says.
 func followGuide(t *testing.T, org, user string, simulated bool) {
-	s := lab.Organization(t, org).NewUser(user, "{O}/groups/admin")
+	// Only muster dev offers a command that runs an agent without installing it.
+	s := lab.DevOrganization(t, org).NewUser(user, "{O}/groups/admin")
 	inspect := inspect
 	if simulated { // the other test does it
 		inspect = func(*Page, string) {}

@@ -37,7 +37,7 @@ type Lab struct {
 	shared      *Server
 	sharedErr   error
 
-	stopBrowser, stopServer func()
+	stopBrowser, stopServer, removeFarmServer func()
 
 	// signIn is held from the creation of a sign-in code until its use. Once the shared administrator has reached the
 	// limit of sessions, a new code replaces the unused code of another test.
@@ -48,7 +48,7 @@ type Lab struct {
 
 // NewLab returns a lab, which the caller must close.
 func NewLab() *Lab {
-	l := &Lab{stopBrowser: func() {}, stopServer: func() {}}
+	l := &Lab{stopBrowser: func() {}, stopServer: func() {}, removeFarmServer: func() {}}
 	l.browser = sync.OnceValues(l.startBrowser)
 	l.farmServer = sync.OnceValues(l.buildFarmServer)
 	return l
@@ -58,6 +58,7 @@ func NewLab() *Lab {
 func (l *Lab) Close() {
 	l.stopBrowser()
 	l.stopServer()
+	l.removeFarmServer()
 }
 
 // Bin returns the directory of muster and muster-agent. It skips the test if it cannot run here.

@@ -101,7 +101,9 @@ func TestPendingMachinesAreAcceptedInBulkAndRejectedInTheBrowser(t *testing.T) {
 
 func TestRuleOfDiscoveryIsSetInTheBrowser(t *testing.T) {
 	t.Parallel()
-	m := startMachines(lab.Organization(t, "PendingRule"))
+
+	// A rule never accepts a machine behind a load balancer.
+	m := startMachines(lab.DevOrganization(t, "PendingRule"))
 	m.Do("PUT", "{O}/environments/Production/discovery", `{"enabled": true}`)
 	p := m.Open("{O}/hosts/pending")
 	p.Allow("400")

@@ -36,20 +36,29 @@ type Server struct {
 	lab   *Lab
 	async bool // lets the server store requests that a gate holds back
 
+	adminPassword string // of the cluster administrator
+
 	http        *http.Client // nil for a server without HTTPS
 	certificate string       // file with the certificate of a server with HTTPS
 }
 
-// Organization creates an organization with the environment Production on the shared server, which simulates machines.
+// Organization creates an organization with the environment Production on a server that simulates machines. That is
+// the shared server, or with MUSTER_WEB_BALANCER the test's own cluster.
 func (l *Lab) Organization(t testing.TB, name string) *Server {
 	t.Helper()
-	bin := l.Bin(t)
-	if os.Getenv("MUSTER_WEB_BALANCER") != "" {
-		s := *l.farmOf(t)
-		s.CreateOrganization(name)
-		return &s
+	if os.Getenv("MUSTER_WEB_BALANCER") == "" {
+		return l.DevOrganization(t, name)
 	}
 
+	s := *l.farmOf(t)
+	s.CreateOrganization(name)
+	return &s
+}
+
+// DevOrganization is like Organization, but always uses the shared server, which is muster dev.
+func (l *Lab) DevOrganization(t testing.TB, name string) *Server {
+	t.Helper()
+	bin := l.Bin(t)
 	l.startShared.Do(func() { l.shared, l.stopServer, l.sharedErr = l.startDev(bin) })
 	must(t, l.sharedErr)
 	s := *l.shared
@@ -66,6 +75,7 @@ func (l *Lab) farmOf(t testing.TB) *Server {
 		return started.(*Server)
 	}
 
+	l.Bin(t) // skips the test without a browser
 	bin, err := l.farmServer()
 	must(t, err)
 
@@ -83,7 +93,7 @@ func (l *Lab) buildFarmServer() (string, error) {
 		return "", err
 	}
 
-	l.stopServer = func() { os.RemoveAll(dir) }
+	l.removeFarmServer = func() { os.RemoveAll(dir) }
 	return dir, farm.BuildServer(context.Background(), dir)
 }
 
@@ -167,6 +177,7 @@ func (l *Lab) startDev(bin string, args ...string) (s *Server, stop func(), err 
 func (s *Server) readPassword(file string) error {
 	password, err := os.ReadFile(file)
 	s.Password = strings.TrimSpace(string(password))
+	s.adminPassword = s.Password
 	return err
 }
 

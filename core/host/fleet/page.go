@@ -24,8 +24,8 @@ type Placed[T any] struct {
 	Item        T
 }
 
-// Paginate sorts the items and returns the page that req asks for. If more items follow, next is the cursor for the next
-// page. It overwrites all.
+// Paginate sorts the items and returns the page that req asks for. If more items follow, next is the cursor for the
+// next page. It overwrites all.
 //
 // The cursor contains the sort position of the last item, so adding or deleting items does not shift the others. An
 // item whose sort value changes between two requests can be skipped or repeated, so a caller that needs every item
