@@ -4,10 +4,12 @@
 package farm
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/rpc"
@@ -32,6 +34,7 @@ type Request struct {
 	Spec   drivers.Spec
 	Action drivers.Action
 	Image  model.Image
+	Found  drivers.Found
 }
 
 // Machine is the part of a drivers.Call that the farm needs. gob cannot encode the rest.
@@ -54,6 +57,8 @@ type Response struct {
 	Images     []model.Image
 	Parameters []model.Parameter
 	About      drivers.Description
+	Found      []drivers.Found
+	Content    []byte // of the console or the screen
 	Error      string
 	Final      bool
 }
@@ -94,6 +99,14 @@ func (f *farm) Ask(q Request, a *Response) error {
 		a.Parameters = f.d.ImageParameters()
 	case "image":
 		err = f.d.CreateImage(ctx, call, q.Image)
+	case "output":
+		a.Content, err = f.outputSoFar(ctx, call)
+	case "screen":
+		a.Content, err = f.d.Screen(ctx, call)
+	case "discover":
+		a.Found, err = f.d.Discover(ctx, call)
+	case "delete":
+		err = f.d.Delete(ctx, call, q.Found)
 	default:
 		return fmt.Errorf("the farm does not %s", q.Do)
 	}
@@ -104,6 +117,16 @@ func (f *farm) Ask(q Request, a *Response) error {
 	}
 
 	return nil
+}
+
+// outputSoFar returns what a machine's console has printed, without waiting for more.
+func (f *farm) outputSoFar(ctx context.Context, call drivers.Call) ([]byte, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	cancel()
+
+	var output bytes.Buffer
+	err := f.d.Output(ctx, call, &output)
+	return output.Bytes(), err
 }
 
 // start starts a farm whose agents connect to the hubs at urls. It returns the path of its socket, which nodes in
@@ -214,5 +237,35 @@ func (h farmhand) ImageParameters() []model.Parameter {
 
 func (h farmhand) CreateImage(ctx context.Context, c drivers.Call, image model.Image) error {
 	_, err := h.ask(ctx, Request{Do: "image", Call: farmMachine(c), Image: image})
+	return err
+}
+
+// Output writes only what the machine has printed so far, because a call of the farm has a single response.
+func (h farmhand) Output(ctx context.Context, c drivers.Call, w io.Writer) error {
+	a, err := h.ask(ctx, Request{Do: "output", Call: farmMachine(c)})
+	if err != nil {
+		return err
+	}
+
+	if _, err := w.Write(a.Content); err != nil {
+		return err
+	}
+
+	<-ctx.Done()
+	return nil
+}
+
+func (h farmhand) Screen(ctx context.Context, c drivers.Call) ([]byte, error) {
+	a, err := h.ask(ctx, Request{Do: "screen", Call: farmMachine(c)})
+	return a.Content, err
+}
+
+func (h farmhand) Discover(ctx context.Context, c drivers.Call) ([]drivers.Found, error) {
+	a, err := h.ask(ctx, Request{Do: "discover", Call: farmMachine(c)})
+	return a.Found, err
+}
+
+func (h farmhand) Delete(ctx context.Context, c drivers.Call, found drivers.Found) error {
+	_, err := h.ask(ctx, Request{Do: "delete", Call: farmMachine(c), Found: found})
 	return err
 }
