@@ -433,7 +433,7 @@ func (x *expander) ids(e *Entry, item json.RawMessage) (given map[string]any, er
 	given = e.attributes()
 	for _, name := range e.templatedIDs() {
 		if given[name], err = d.Evaluate(name, given[name], x.withoutSecrets(item, false)); err != nil {
-			return nil, fmt.Errorf("attribute %q: %w", name, err)
+			return nil, resourcetype.InAttribute(name, err)
 		}
 	}
 

@@ -1,8 +1,6 @@
 package resourcetype
 
 import (
-	"errors"
-	"fmt"
 	"io/fs"
 	"net/url"
 	"path"
@@ -86,7 +84,7 @@ func (a *Archive) Validate(string) error {
 
 	for _, pattern := range a.Exclude {
 		if _, err := path.Match(pattern, ""); err != nil || !fs.ValidPath(pattern) {
-			return fmt.Errorf("exclude %.200q is not a relative pattern such as logs or conf/*.xml", pattern)
+			return about("exclude").errorf("exclude %.200q is not a relative pattern such as logs or conf/*.xml", pattern)
 		}
 	}
 
@@ -94,19 +92,22 @@ func (a *Archive) Validate(string) error {
 	hasUnpackOptions := a.Strip != 0 || len(a.Exclude) > 0
 	switch {
 	case strings.Contains(a.Path, "#"): // it separates the parts of the id
-		return errors.New("path must not contain #")
+		return about("path").errorf("path must not contain #")
 	case a.Checksum != "" && !archiveChecksum().MatchString(a.Checksum):
-		return errors.New("checksum must be sha256: or sha512: and the digits that sha256sum or sha512sum prints")
+		return about("checksum").errorf(
+			"checksum must be sha256: or sha512: and the digits that sha256sum or sha512sum prints")
 	case a.File != "" && (!isPlainName || hasUnpackOptions):
-		return errors.New("file must be a name without a directory, and goes with neither strip nor exclude")
+		return about("file", "strip", "exclude").errorf(
+			"file must be a name without a directory, and goes with neither strip nor exclude")
 	case a.Mode != "" && (a.File == "" || !downloadMode().MatchString(a.Mode)):
-		return errors.New("mode needs file, and three octal digits that let only the owner write, such as 755")
+		return about("mode", "file").errorf(
+			"mode needs file, and three octal digits that let only the owner write, such as 755")
 	case a.Strip < 0:
-		return errors.New("strip must not be negative")
+		return about("strip").errorf("strip must not be negative")
 	case a.MaxSize < 0 || a.MaxSize > 1<<20:
-		return errors.New("maxSize must be a number of MiB from 1 to 1048576")
+		return about("maxSize").errorf("maxSize must be a number of MiB from 1 to 1048576")
 	case strings.ContainsFunc(a.Username+a.Password, unicode.IsControl):
-		return errors.New("username and password must not contain control characters")
+		return about("username", "password").errorf("username and password must not contain control characters")
 	case a.Ensure == "absent":
 		return nil
 	}
@@ -117,7 +118,7 @@ func (a *Archive) Validate(string) error {
 // checkSource requires an absolute path, or an HTTP URL that has a checksum and contains no credentials.
 func (a *Archive) checkSource() error {
 	if a.Source == "" {
-		return errors.New("source is missing: specify the path of the archive on the machine, or its URL")
+		return about("source").errorf("source is missing: specify the path of the archive on the machine, or its URL")
 	}
 
 	if !a.Remote() {
@@ -128,11 +129,12 @@ func (a *Archive) checkSource() error {
 	isHTTP := err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")
 	switch {
 	case !isHTTP || strings.ContainsFunc(a.Source, unicode.IsSpace):
-		return errors.New("source must be an absolute path, or an http or https URL")
+		return about("source").errorf("source must be an absolute path, or an http or https URL")
 	case u.User != nil:
-		return errors.New("source contains credentials: specify them as username and password")
+		return about("source").errorf("source contains credentials: specify them as username and password")
 	case a.Checksum == "":
-		return errors.New("checksum is missing: a URL needs one, such as sha256: and the digits that sha256sum prints")
+		return about("checksum", "source").errorf(
+			"checksum is missing: a URL needs one, such as sha256: and the digits that sha256sum prints")
 	}
 
 	return nil

@@ -86,11 +86,11 @@ func (b *Block) Validate(string) error {
 
 	switch {
 	case b.Comment != "" && (strings.Count(b.Comment, "%s") != 1 || strings.Contains(b.Comment, `"`)):
-		return errors.New(`comment must have %s once, and no quotation mark, as in "// %s" or "<!-- %s -->"`)
+		return about("comment").errorf(`comment must have %%s once, and no quotation mark, as in "// %%s" or "<!-- %%s -->"`)
 	case blockMarker().MatchString(b.Content):
-		return errors.New("content contains the marker of a block: remove it")
+		return about("content").errorf("content contains the marker of a block: remove it")
 	case strings.ContainsRune(b.Content, 0):
-		return errors.New("content contains a NUL character")
+		return about("content").errorf("content contains a NUL character")
 	case b.After != "" && b.Before != "":
 		return errors.New("specify either after or before")
 	}

@@ -3,7 +3,6 @@ package resourcetype
 import (
 	"encoding/asn1"
 	"encoding/pem"
-	"errors"
 	"strings"
 )
 
@@ -41,13 +40,14 @@ func (c *Certificate) Validate(string) error {
 	block, _ := pem.Decode([]byte(c.Content))
 	switch {
 	case strings.Contains(c.Content, "PRIVATE KEY"):
-		return errors.New("content has a private key, which every user could read: specify only the certificate")
+		return about("content").errorf("content has a private key, which every user could read: specify only the certificate")
 	case c.Ensure == "absent":
 		return nil
 	case block == nil || block.Type != "CERTIFICATE" || len(block.Headers) > 0:
-		return errors.New("content must be a certificate in PEM format, which begins with -----BEGIN CERTIFICATE-----")
+		return about("content").errorf(
+			"content must be a certificate in PEM format, which begins with -----BEGIN CERTIFICATE-----")
 	case strings.Count(c.Content, "-----BEGIN") > 1:
-		return errors.New("content has several certificates: use a separate resource for each")
+		return about("content").errorf("content has several certificates: use a separate resource for each")
 	}
 
 	// Package x509 rejects some CA certificates that OpenSSL accepts, so check only the outer structure here.
@@ -59,7 +59,7 @@ func (c *Certificate) Validate(string) error {
 
 	// A certificate's body has at least six fields (RFC 5280).
 	if rest, err := asn1.Unmarshal(block.Bytes, &outline); err != nil || len(rest) > 0 || len(outline.Body) < 6 {
-		return errors.New("content is not a valid certificate: check it with openssl x509")
+		return about("content").errorf("content is not a valid certificate: check it with openssl x509")
 	}
 
 	return nil

@@ -94,23 +94,23 @@ func (c *Command) ID(name string) string {
 func (c *Command) Validate(string) error {
 	switch {
 	case strings.TrimSpace(c.Run) == "":
-		return errors.New("run is empty: write a script")
+		return about("run").errorf("run is empty: write a script")
 	case c.Check != "" && strings.TrimSpace(c.Check) == "":
-		return errors.New("check is empty, so it would always pass: write a script, or omit it")
+		return about("check").errorf("check is empty, so it would always pass: write a script, or omit it")
 	case strings.ContainsRune(c.Run+c.Check+c.Undo, 0):
-		return errors.New("run, check and undo cannot contain a NUL character")
+		return about("run", "check", "undo").errorf("run, check and undo cannot contain a NUL character")
 	case c.Timeout != nil && (*c.Timeout < 1 || *c.Timeout > maxCommandTimeout):
-		return fmt.Errorf("timeout must be 1 to %d seconds", maxCommandTimeout)
+		return about("timeout").errorf("timeout must be 1 to %d seconds", maxCommandTimeout)
 	case c.Interval != nil && (*c.Interval < 1 || *c.Interval > maxCommandInterval):
-		return fmt.Errorf("interval must be 1 to %d seconds", maxCommandInterval)
+		return about("interval").errorf("interval must be 1 to %d seconds", maxCommandInterval)
 	case c.Interval != nil && c.Check == "":
-		return errors.New("interval is the time between two checks: add a check, or omit it")
+		return about("interval", "check").errorf("interval is the time between two checks: add a check, or omit it")
 	case c.Retry != "" && c.retryInterval() == 0:
-		return errors.New("retry must be a duration from 10s to 24h, such as 20m")
+		return about("retry").errorf("retry must be a duration from 10s to 24h, such as 20m")
 	case c.Retry != "" && c.Check == "":
-		return errors.New("retry repeats the command until its check passes: add a check, or omit retry")
+		return about("retry", "check").errorf("retry repeats the command until its check passes: add a check, or omit retry")
 	case c.ReadOnly && c.Check == "":
-		return errors.New("readOnly describes the check: add a check, or omit it")
+		return about("readOnly", "check").errorf("readOnly describes the check: add a check, or omit it")
 	case c.Guard && (c.Once || c.Check+c.Undo != ""):
 		return errors.New("a guard only tests the machine with run: remove check, once and undo")
 	}
@@ -122,7 +122,7 @@ func (c *Command) Validate(string) error {
 		}
 
 		if strings.ContainsRune(c.Environment[name], 0) {
-			return fmt.Errorf("environment: %s contains a NUL character", name)
+			return about("environment").errorf("environment: %s contains a NUL character", name)
 		}
 	}
 

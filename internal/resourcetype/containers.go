@@ -3,7 +3,6 @@ package resourcetype
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"maps"
 	"net/netip"
 	"path"
@@ -126,10 +125,10 @@ func (c *Container) checkImage() error {
 	user, password, _ := strings.Cut(c.RegistryLogin, ":")
 	switch {
 	case len(c.Image) > 512 || !matchesWhole(`(`+registry+`)`+name, c.Image):
-		return errors.New("image must be a full name with its registry, such as docker.io/library/nginx:1.28 or " +
+		return about("image").errorf("image must be a full name with its registry, such as docker.io/library/nginx:1.28 or " +
 			"registry.example.org/shop@sha256:DIGEST")
 	case c.RegistryLogin != "" && (user == "" || password == ""):
-		return errors.New("registryLogin must have the form USER:PASSWORD")
+		return about("registryLogin").errorf("registryLogin must have the form USER:PASSWORD")
 	}
 
 	return checkOneLine("registryLogin", c.RegistryLogin)
@@ -140,17 +139,18 @@ func (c *Container) checkProcess() error {
 	// Quadlet drops everything after an empty argument, and systemd would take what follows a semicolon for a command
 	// to run on the host. Neither can be escaped.
 	case slices.Contains(c.Command, "") || slices.Contains(c.Command, ";"):
-		return errors.New(`command cannot have an argument that is empty or only ";": run it with [sh, -c, SCRIPT]`)
+		return about("command").errorf(
+			`command cannot have an argument that is empty or only ";": run it with [sh, -c, SCRIPT]`)
 	case strings.Contains(strings.Join(c.Command, ""), "\x00"):
-		return errors.New("command contains a NUL character")
+		return about("command").errorf("command contains a NUL character")
 	case strings.Contains(c.Health, "\x00"):
-		return errors.New("health contains a NUL character")
+		return about("health").errorf("health contains a NUL character")
 	case c.Health != "" && strings.TrimSpace(c.Health) == "":
-		return errors.New("health is empty, so it would always pass: write a command, or omit it")
+		return about("health").errorf("health is empty, so it would always pass: write a command, or omit it")
 	case c.User != "" && !matchesWhole(`\w[\w.-]*(:\w[\w.-]*)?`, c.User):
-		return errors.New("user must be a name or a number, optionally with a group, such as 1000:1000")
+		return about("user").errorf("user must be a name or a number, optionally with a group, such as 1000:1000")
 	case c.StartTimeout != nil && (*c.StartTimeout < 1 || *c.StartTimeout > MaxStartTimeout):
-		return fmt.Errorf("startTimeout must be 1 to %d seconds", MaxStartTimeout)
+		return about("startTimeout").errorf("startTimeout must be 1 to %d seconds", MaxStartTimeout)
 	}
 
 	return nil
@@ -159,7 +159,7 @@ func (c *Container) checkProcess() error {
 func (c *Container) checkEnvironment() error {
 	for _, name := range slices.Sorted(maps.Keys(c.Environment)) {
 		if strings.ContainsAny(c.Environment[name], "\r\n") {
-			return fmt.Errorf("environment: %.40q contains a line break, at which Podman would cut the value: "+
+			return about("environment").errorf("environment: %.40q contains a line break, at which Podman would cut the value: "+
 				"write it to a file, and mount that under volumes", name)
 		}
 	}
@@ -171,16 +171,17 @@ func (c *Container) checkNetwork() error {
 	switch {
 	// A name with a dot, such as shop.network, refers to another Quadlet file.
 	case c.Network != "" && !matchesWhole(`[A-Za-z0-9][\w-]*`, c.Network):
-		return errors.New("network must be host, none, or a name of letters, digits, _ and -")
+		return about("network").errorf("network must be host, none, or a name of letters, digits, _ and -")
 	case slices.Contains([]string{"bridge", "default", "private", "container", "ns", "pasta", "slirp4netns"}, c.Network):
-		return fmt.Errorf("network cannot be named %s, which Podman reserves: omit it, or choose another name", c.Network)
+		return about("network").errorf(
+			"network cannot be named %s, which Podman reserves: omit it, or choose another name", c.Network)
 	case len(c.Ports) > 0 && !c.HasOwnNetwork():
-		return fmt.Errorf("ports have no effect with the network %s: remove one of the two", c.Network)
+		return about("ports", "network").errorf("ports have no effect with the network %s: remove one of the two", c.Network)
 	}
 
 	for _, port := range c.Ports {
 		if !isPublishedPort(port) {
-			return fmt.Errorf("ports: %.80q must have the form ADDRESS:HOST_PORT:CONTAINER_PORT. Published ports "+
+			return about("ports").errorf("ports: %.80q must have the form ADDRESS:HOST_PORT:CONTAINER_PORT. Published ports "+
 				"bypass the firewall, so choose the address: 127.0.0.1 for this host only, or 0.0.0.0 for everyone", port)
 		}
 	}
@@ -222,13 +223,14 @@ func (c *Container) checkVolumes() error {
 
 	for _, volume := range c.Volumes {
 		if !matchesWhole(form, volume) {
-			return fmt.Errorf("volumes: %.200q must be a volume's name or an absolute path, followed by the path in the "+
-				"container and optional flags, such as shop-data:/data or /etc/shop.conf:/etc/shop.conf:ro,Z", volume)
+			return about("volumes").errorf(
+				"volumes: %.200q must be a volume's name or an absolute path, followed by the path in the "+
+					"container and optional flags, such as shop-data:/data or /etc/shop.conf:/etc/shop.conf:ro,Z", volume)
 		}
 
 		// The path must be spelled like the file resource whose changes restart the container.
 		if source, _, _ := strings.Cut(volume, ":"); path.Clean(source) != source {
-			return fmt.Errorf("volumes: %.200q is not clean: write %.200q", source, path.Clean(source))
+			return about("volumes").errorf("volumes: %.200q is not clean: write %.200q", source, path.Clean(source))
 		}
 	}
 
@@ -246,11 +248,13 @@ func (c *Container) checkQuadlet() error {
 		key, _, _ := strings.Cut(line, "=")
 		switch {
 		case !matchesWhole(`\[(Container|Service|Unit)]|[A-Z]\w*=(.*[^\\\s])?`, line):
-			return fmt.Errorf("quadlet: %.80q must be KEY=VALUE on one line, [Container], [Service] or [Unit]", line)
+			return about("quadlet").errorf(
+				"quadlet: %.80q must be KEY=VALUE on one line, [Container], [Service] or [Unit]", line)
 		case strings.Contains(line, "${"):
-			return fmt.Errorf("quadlet is never a template, so that no setting can add options: write the value in %.80q", line)
+			return about("quadlet").errorf(
+				"quadlet is never a template, so that no setting can add options: write the value in %.80q", line)
 		case slices.Contains(managed, key):
-			return fmt.Errorf("quadlet cannot set %s, because Muster manages that: remove the line", key)
+			return about("quadlet").errorf("quadlet cannot set %s, because Muster manages that: remove the line", key)
 		}
 	}
 

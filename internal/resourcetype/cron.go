@@ -2,8 +2,6 @@ package resourcetype
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -59,19 +57,20 @@ func (c *CronEntry) Validate(string) error {
 
 	for name, value := range c.Environment {
 		if len(name)+len(value) > maxCronText || (strings.Contains(value, `"`) && strings.Contains(value, "'")) {
-			return fmt.Errorf("environment: cron cannot read %.40s, which has both kinds of quotes or more than %d bytes",
+			return about("environment").errorf(
+				"environment: cron cannot read %.40s, which has both kinds of quotes or more than %d bytes",
 				name, maxCronText)
 		}
 	}
 
 	switch command := strings.TrimSpace(c.Command); {
 	case command == "":
-		return errors.New("command is missing")
+		return about("command").errorf("command is missing")
 	// Each % takes an extra byte, because the crontab escapes it with a backslash.
 	case len(command)+strings.Count(command, "%") > maxCronText:
-		return fmt.Errorf("command is longer than %d bytes: put it into a script", maxCronText)
+		return about("command").errorf("command is longer than %d bytes: put it into a script", maxCronText)
 	case strings.Contains(command, `\\`) || strings.HasSuffix(command, `\`):
-		return errors.New(
+		return about("command").errorf(
 			"command has a double or final backslash, which versions of cron read differently: put it into a script")
 	}
 
@@ -86,7 +85,8 @@ func checkCronSchedule(fields []string) error {
 	}
 
 	if len(fields) != 5 {
-		return errors.New("schedule must have five fields (minute, hour, day, month, weekday) or be one of " + words)
+		return about("schedule").errorf(
+			"schedule must have five fields (minute, hour, day, month, weekday) or be one of " + words)
 	}
 
 	for i, f := range []cronField{
@@ -95,7 +95,7 @@ func checkCronSchedule(fields []string) error {
 	} {
 		for item := range strings.SplitSeq(fields[i], ",") {
 			if !f.accepts(item) {
-				return fmt.Errorf("schedule: the %s must be a list of *, N, N-M, */STEP or N-M/STEP, from %d to %d",
+				return about("schedule").errorf("schedule: the %s must be a list of *, N, N-M, */STEP or N-M/STEP, from %d to %d",
 					f.name, f.first, f.last)
 			}
 		}

@@ -77,19 +77,19 @@ func checkField(field reflect.StructField, value reflect.Value) error {
 	name, options, _ := strings.Cut(field.Tag.Get("json"), ",")
 	isRequired := name != "" && name != "-" && options == ""
 	if isRequired && value.IsZero() {
-		return fmt.Errorf("attribute %q is missing", name)
+		return about(name).errorf("attribute %q is missing", name)
 	}
 
 	allowed := field.Tag.Get("enum")
 	hasEnumValue := allowed != "" && value.Kind() == reflect.String && !value.IsZero()
 	if hasEnumValue && !slices.Contains(strings.Split(allowed, ","), value.String()) {
-		return fmt.Errorf("%s %.40q is not known; use one of %s",
+		return about(name).errorf("%s %.40q is not known; use one of %s",
 			name, value.String(), strings.ReplaceAll(allowed, ",", ", "))
 	}
 
 	if lowest, highest, ok := RangeOf(field); ok && !value.IsZero() {
 		if number := reflect.Indirect(value).Int(); number < lowest || number > highest {
-			return fmt.Errorf("%s is %d, which is out of range: specify %d to %d", name, number, lowest, highest)
+			return about(name).errorf("%s is %d, which is out of range: specify %d to %d", name, number, lowest, highest)
 		}
 	}
 
@@ -125,11 +125,11 @@ func Adoptable(resource any) map[string]any {
 func checkPath(attribute, name string) error {
 	switch {
 	case !path.IsAbs(name) || name == "/":
-		return fmt.Errorf("%s %.200q must be an absolute path below /", attribute, name)
+		return about(attribute).errorf("%s %.200q must be an absolute path below /", attribute, name)
 	case strings.ContainsFunc(name, unicode.IsControl):
-		return fmt.Errorf("%s %.200q contains a control character", attribute, name)
+		return about(attribute).errorf("%s %.200q contains a control character", attribute, name)
 	case path.Clean(name) != name:
-		return fmt.Errorf("%s %.200q is not clean: write %.200q", attribute, name, path.Clean(name))
+		return about(attribute).errorf("%s %.200q is not clean: write %.200q", attribute, name, path.Clean(name))
 	}
 
 	return nil
@@ -227,7 +227,8 @@ func typeError(wrong *json.UnmarshalTypeError) error {
 		return strings.IndexFunc(name, unicode.IsUpper) == 0
 	})
 
-	return fmt.Errorf("attribute %q cannot be %s: write %s", strings.Join(names, "."), found, wanted)
+	attribute := strings.Join(names, ".")
+	return about(attribute).errorf("attribute %q cannot be %s: write %s", attribute, found, wanted)
 }
 
 // attributeNames returns the sorted JSON names of the fields of the struct type t.

@@ -1,10 +1,6 @@
 package resourcetype
 
-import (
-	"errors"
-	"fmt"
-	"strings"
-)
+import "strings"
 
 // Directory is a directory.
 type Directory struct {
@@ -26,12 +22,12 @@ func (d *Directory) Validate(string) error { return CheckOwnership(d.Owner, d.Gr
 // CheckOwnership returns an error if the owner, group or mode of a file or directory is malformed. Each may be empty.
 func CheckOwnership(owner, group, mode string) error {
 	if strings.ContainsAny(owner+group, ": \n\x00") {
-		return errors.New("owner and group are plain names or numbers, without blanks and colons")
+		return about("owner", "group").errorf("owner and group are plain names or numbers, without blanks and colons")
 	}
 
 	isOctal := len(mode) >= 3 && len(mode) <= 4 && strings.Trim(mode, "01234567") == ""
 	if mode != "" && !isOctal {
-		return fmt.Errorf("mode is %.40q: write three or four octal digits, such as 644", mode)
+		return about("mode").errorf("mode is %.40q: write three or four octal digits, such as 644", mode)
 	}
 
 	return nil

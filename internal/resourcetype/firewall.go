@@ -73,11 +73,12 @@ func (f *Firewall) Validate(id string) error {
 	case !regexp.MustCompile(`^\w[\w. -]*$`).MatchString(id) || len(id) > 100:
 		return fmt.Errorf("the name %.100q must have 1 to 100 ASCII letters, digits, spaces, dots, dashes or underscores", id)
 	case f.Order != nil && (*f.Order < 0 || *f.Order > maxFirewallOrder):
-		return fmt.Errorf("order must be from 0 to %d", maxFirewallOrder)
+		return about("order").errorf("order must be from 0 to %d", maxFirewallOrder)
 	case len(f.Rules) > maxFirewallRules:
-		return fmt.Errorf("rules has more than %d entries: list several ports or addresses in one rule", maxFirewallRules)
+		return about("rules").errorf(
+			"rules has more than %d entries: list several ports or addresses in one rule", maxFirewallRules)
 	case len(f.Rules) == 0 && f.Policy == nil && f.Ensure != "absent":
-		return errors.New("rules and policy are missing: specify at least one of them")
+		return about("rules", "policy").errorf("rules and policy are missing: specify at least one of them")
 	}
 
 	for i, r := range f.Rules {

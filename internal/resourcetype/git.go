@@ -1,7 +1,6 @@
 package resourcetype
 
 import (
-	"errors"
 	"net/url"
 	"strings"
 	"unicode"
@@ -69,20 +68,20 @@ func (c *Checkout) Validate(string) error {
 	switch {
 	case c.Revision != "" &&
 		(len(c.Revision) > 255 || !gitRevision().MatchString(c.Revision) || strings.Contains(c.Revision, "..")):
-		return errors.New("revision must be the name of a branch or tag, or the id of a commit")
+		return about("revision").errorf("revision must be the name of a branch or tag, or the id of a commit")
 	case c.Depth < 0:
-		return errors.New("depth must not be negative")
+		return about("depth").errorf("depth must not be negative")
 	case strings.ContainsFunc(c.URL+c.Username+c.Password, unicode.IsControl):
-		return errors.New("url, username and password must not contain control characters")
+		return about("url", "username", "password").errorf("url, username and password must not contain control characters")
 	case c.Ensure == "absent":
 		return nil
 	case !gitURL().MatchString(c.URL) || (err != nil && strings.Contains(c.URL, "://")):
-		return errors.New(
+		return about("url").errorf(
 			"url must begin with https://, http://, ssh://, git://, file:// or /, or be like git@example.org:shop.git")
 	case err == nil && u.User != nil && (u.Scheme != "ssh" || strings.Contains(u.User.String(), ":")):
-		return errors.New("url contains credentials: specify them as username and password")
+		return about("url").errorf("url contains credentials: specify them as username and password")
 	case c.Password != "" && (err != nil || (u.Scheme != "http" && u.Scheme != "https")):
-		return errors.New("password needs an https or http url: use key for SSH")
+		return about("password", "url").errorf("password needs an https or http url: use key for SSH")
 	}
 
 	return nil

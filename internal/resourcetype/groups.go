@@ -1,7 +1,5 @@
 package resourcetype
 
-import "fmt"
-
 // Group is a local group.
 type Group struct {
 	// GID is the group ID. By default, the host chooses it.
@@ -21,7 +19,7 @@ type Group struct {
 func (g *Group) Validate(id string) error {
 	for _, member := range g.Members {
 		if err := CheckAccountName("user", member); err != nil {
-			return fmt.Errorf("members: %w", err)
+			return about("members").errorf("members: %w", err)
 		}
 	}
 

@@ -1,7 +1,5 @@
 package resourcetype
 
-import "errors"
-
 // Hostname is the name of the machine, now and after a boot.
 type Hostname struct {
 	// Name is the short or fully qualified host name.
@@ -24,7 +22,8 @@ func (h *Hostname) ID(string) string { return "hostname" }
 // Validate implements Attributes.
 func (h *Hostname) Validate(string) error {
 	if len(h.Name) > 64 || !matchesWhole(`[[:alnum:]]+((-+|\.)[[:alnum:]]+)*`, h.Name) {
-		return errors.New("name must have up to 64 characters: letters and digits, with hyphens or a dot between them")
+		return about("name").errorf(
+			"name must have up to 64 characters: letters and digits, with hyphens or a dot between them")
 	}
 
 	return nil

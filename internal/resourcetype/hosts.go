@@ -1,8 +1,6 @@
 package resourcetype
 
 import (
-	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -36,16 +34,16 @@ func (h *HostsEntry) ID(string) string { return strings.ToLower(h.Name) }
 // Validate implements Attributes.
 func (h *HostsEntry) Validate(string) error {
 	if len(h.Addresses) == 0 && h.Ensure != "absent" {
-		return errors.New("addresses is missing: specify at least one")
+		return about("addresses").errorf("addresses is missing: specify at least one")
 	}
 
 	if slices.Contains(h.Aliases, "localhost") {
-		return errors.New("aliases cannot contain localhost: make it the name")
+		return about("aliases").errorf("aliases cannot contain localhost: make it the name")
 	}
 
 	for i, text := range h.Addresses {
 		if address, err := netip.ParseAddr(text); err != nil || address.Zone() != "" {
-			return fmt.Errorf("addresses: item %d is not an IP address such as 192.0.2.7 or 2001:db8::7", i+1)
+			return about("addresses").errorf("addresses: item %d is not an IP address such as 192.0.2.7 or 2001:db8::7", i+1)
 		}
 	}
 
@@ -59,7 +57,7 @@ func (h *HostsEntry) Validate(string) error {
 func checkHostNames(attribute string, names ...string) error {
 	for _, name := range names {
 		if len(name) > 253 || !matchesWhole(`\w[\w-]*(\.\w[\w-]*)*`, name) {
-			return fmt.Errorf("%s: a host name has up to 253 letters, digits, hyphens and single dots", attribute)
+			return about(attribute).errorf("%s: a host name has up to 253 letters, digits, hyphens and single dots", attribute)
 		}
 	}
 

@@ -2,7 +2,6 @@ package resourcetype
 
 import (
 	"cmp"
-	"errors"
 	"strings"
 )
 
@@ -46,13 +45,13 @@ func (k *INIKey) Validate(string) error {
 	value := *cmp.Or(k.Value, new(string))
 	switch {
 	case strings.ContainsAny(k.Section, "[]#") || k.Section != strings.TrimSpace(k.Section):
-		return errors.New("section cannot contain [, ] or #, nor begin or end with a space")
+		return about("section").errorf("section cannot contain [, ] or #, nor begin or end with a space")
 	case !matchesWhole(`[^[;#=][^=]*`, k.Key) || k.Key != strings.TrimSpace(k.Key):
-		return errors.New("key cannot contain =, begin with [, ; or #, nor begin or end with a space")
+		return about("key").errorf("key cannot contain =, begin with [, ; or #, nor begin or end with a space")
 	case k.Value == nil && k.Ensure != "absent":
-		return errors.New(`value is missing; write "" for an empty one`)
+		return about("value").errorf(`value is missing; write "" for an empty one`)
 	case strings.HasSuffix(strings.TrimSpace(value), `\`):
-		return errors.New("value ends with a backslash, which would join it with the next line")
+		return about("value").errorf("value ends with a backslash, which would join it with the next line")
 	}
 
 	if err := checkEditedFile(k.Path, k.Owner, k.Mode, k.Validator); err != nil {

@@ -2,7 +2,6 @@ package resourcetype
 
 import (
 	"errors"
-	"fmt"
 	"regexp"
 	"strings"
 
@@ -73,11 +72,11 @@ func (l *Line) Validate(string) error {
 
 	switch {
 	case strings.TrimSpace(l.Line) == "" && (l.Ensure != "absent" || l.Match == ""):
-		return errors.New("line is missing: specify the whole line")
+		return about("line").errorf("line is missing: specify the whole line")
 	case l.After != "" && l.Before != "":
 		return errors.New("specify either after or before")
 	case l.Match != "" && regexp.MustCompile(l.Match).MatchString(""):
-		return errors.New("match also matches an empty string, and so perhaps every line: make it more specific")
+		return about("match").errorf("match also matches an empty string, and so perhaps every line: make it more specific")
 	}
 
 	return nil
@@ -88,14 +87,14 @@ const maxLinePattern = 2000
 
 func checkLinePattern(attribute, text string) error {
 	if len(text) > 512 {
-		return fmt.Errorf("%s is longer than 512 bytes", attribute)
+		return about(attribute).errorf("%s is longer than 512 bytes", attribute)
 	}
 
 	if _, err := pattern.Cost(text, maxLinePattern); errors.Is(err, pattern.ErrTooLarge) {
-		return fmt.Errorf("%s: %w", attribute, err)
+		return about(attribute).errorf("%s: %w", attribute, err)
 	} else if err != nil {
-		return fmt.Errorf("%s is not a regular expression in the syntax of RE2, which has no lookahead or backreferences",
-			attribute)
+		return about(attribute).errorf(
+			"%s is not a regular expression in the syntax of RE2, which has no lookahead or backreferences", attribute)
 	}
 
 	return checkOneLine(attribute, text)

@@ -56,11 +56,12 @@ func (l *Link) Validate(string) error {
 
 	switch {
 	case l.Target == "" && (l.Ensure != "absent" || l.Hard()):
-		return errors.New("target is missing: say what the link points to")
+		return about("target").errorf("target is missing: say what the link points to")
 	case strings.ContainsFunc(l.Target, unicode.IsControl) || len(l.Target) > 4095:
-		return errors.New("target must be a path of at most 4095 bytes, without control characters")
+		return about("target").errorf("target must be a path of at most 4095 bytes, without control characters")
 	case strings.HasPrefix(leadsTo+"/", l.Path+"/"):
-		return errors.New("target leads to the link itself: path is where the link is, and target what it points to")
+		return about("target", "path").errorf(
+			"target leads to the link itself: path is where the link is, and target what it points to")
 	case l.Hard() && l.Owner+l.Group != "":
 		return errors.New("a hard link has the owner and group of its target: set them there")
 	case l.Hard():

@@ -1,7 +1,6 @@
 package resourcetype
 
 import (
-	"errors"
 	"slices"
 	"strings"
 )
@@ -66,20 +65,21 @@ func (m *Mount) Validate(string) error {
 	case m.Ensure == "absent":
 		return nil
 	case !matchesWhole(`[^-#\s].*`, m.Device):
-		return errors.New("device must say what is mounted, and cannot begin with -, # or a space")
+		return about("device").errorf("device must say what is mounted, and cannot begin with -, # or a space")
 	case !matchesWhole(`(\w[\w.-]*)?`, m.FSType) || m.FSType == "swap":
-		return errors.New("fstype must be one type of file system, such as ext4; swap is not supported")
+		return about("fstype").errorf("fstype must be one type of file system, such as ext4; swap is not supported")
 	case m.Options != "" && !matchesWhole(`(\w[^,]*,)+`, m.Options+","):
-		return errors.New("options must be separated by single commas, without spaces")
+		return about("options").errorf("options must be separated by single commas, without spaces")
 	case matchesWhole(`(.*,)?(pass|password2?|secret)=.*`, m.Options):
-		return errors.New(
+		return about("options").errorf(
 			"options contain a password, which every user could read: name a file with credentials= or secretfile=")
 	case slices.ContainsFunc([]string{"remount", "move", "rbind"}, m.HasOption):
-		return errors.New("options cannot contain remount, move or rbind")
+		return about("options").errorf("options cannot contain remount, move or rbind")
 	case m.Dump < 0 || m.Dump > 1 || m.Pass < 0 || m.Pass > 2:
-		return errors.New("dump must be 0 or 1, and pass 0, 1 or 2")
+		return about("dump", "pass").errorf("dump must be 0 or 1, and pass 0, 1 or 2")
 	case m.Mounted != nil && !*m.Mounted && mountsAtBoot:
-		return errors.New("mounted is false, but the next boot would mount it: add noauto to the options")
+		return about("mounted", "options").errorf(
+			"mounted is false, but the next boot would mount it: add noauto to the options")
 	case m.HasOption("bind"):
 		return checkPath("device", m.Device)
 	}

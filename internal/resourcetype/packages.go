@@ -47,7 +47,7 @@ func (p *Package) Validate(id string) error {
 	case isStream && hasPackageOptions:
 		return errors.New("a module stream has no version, hold, recommends or latest: set them on its packages")
 	case p.Latest() && p.Version != "":
-		return errors.New("ensure is latest, but a version is specified: remove one of them")
+		return about("ensure", "version").errorf("ensure is latest, but a version is specified: remove one of them")
 	case p.Absent() && (p.Version != "" || (p.Hold != nil && *p.Hold)):
 		return errors.New("an absent package has no version and no hold: remove them")
 	}

@@ -2,7 +2,6 @@ package resourcetype
 
 import (
 	"errors"
-	"fmt"
 	"path"
 	"strconv"
 	"strings"
@@ -54,17 +53,18 @@ func (p *Permissions) Validate(string) error {
 
 	for part := range strings.SplitSeq(p.Path, "/") {
 		if _, err := path.Match(part, ""); err != nil {
-			return fmt.Errorf("path %.200q is not a valid pattern: close each [ with ], or escape it with a backslash", p.Path)
+			return about("path").errorf(
+				"path %.200q is not a valid pattern: close each [ with ], or escape it with a backslash", p.Path)
 		}
 	}
 
 	switch {
 	case strings.Contains(p.Path, "**"):
-		return errors.New("path cannot contain **: name the top directory and set recursive to true")
+		return about("path").errorf("path cannot contain **: name the top directory and set recursive to true")
 	case p.Owner+p.Group+p.Mode == "":
 		return errors.New("there is nothing to change: set owner, group or mode")
 	case strings.ContainsAny(p.Owner+p.Group, ": \n\x00"):
-		return errors.New("owner and group must be plain names or numbers, without spaces or colons")
+		return about("owner", "group").errorf("owner and group must be plain names or numbers, without spaces or colons")
 	}
 
 	_, err := ChangeMode(p.Mode, 0, false)
@@ -85,7 +85,7 @@ func ChangeMode(mode string, perm uint32, isDir bool) (uint32, error) {
 	for clause := range strings.SplitSeq(mode, ",") {
 		actions := strings.TrimLeft(clause, "ugoa")
 		if strings.IndexAny(actions, "+-=") != 0 || strings.Trim(actions, "+-=rwxXst") != "" {
-			return 0, fmt.Errorf("mode %.40q is not valid: write an octal mode such as 0640, "+
+			return 0, about("mode").errorf("mode %.40q is not valid: write an octal mode such as 0640, "+
 				"or a symbolic mode such as go-w or u=rwX,go=", mode)
 		}
 

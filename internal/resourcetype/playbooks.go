@@ -3,7 +3,6 @@ package resourcetype
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"slices"
 	"strings"
@@ -77,15 +76,15 @@ func (p *Playbook) ID(name string) string { return name + "#" + p.Tree }
 func (p *Playbook) Validate(string) error {
 	switch {
 	case (p.Playbook == "") == (len(p.Roles) == 0):
-		return errors.New("playbook or roles must be set, but not both")
+		return about("playbook", "roles").errorf("playbook or roles must be set, but not both")
 	case p.Timeout != nil && (*p.Timeout < 1 || *p.Timeout > maxCommandTimeout):
-		return fmt.Errorf("timeout must be 1 to %d seconds", maxCommandTimeout)
+		return about("timeout").errorf("timeout must be 1 to %d seconds", maxCommandTimeout)
 	case p.Interval != nil && (*p.Interval < 0 || *p.Interval > maxCommandInterval):
-		return fmt.Errorf("interval must be 0 to %d seconds", maxCommandInterval)
+		return about("interval").errorf("interval must be 0 to %d seconds", maxCommandInterval)
 	case p.Host != "" && !matchesWhole(`\w[\w.-]*`, p.Host):
-		return errors.New("host must be one name of letters, digits and . _ -")
+		return about("host").errorf("host must be one name of letters, digits and . _ -")
 	case slices.ContainsFunc(p.Groups, func(group string) bool { return !matchesWhole(`\w[\w.-]*`, group) }):
-		return errors.New("groups must be names of letters, digits and . _ -")
+		return about("groups").errorf("groups must be names of letters, digits and . _ -")
 	}
 
 	return errors.Join(
@@ -131,7 +130,8 @@ func hasJinjaKey(value any) bool {
 // comma for a list of hosts.
 func checkTreePath(attribute, name string) error {
 	if name != "" && (!fs.ValidPath(name) || strings.ContainsAny(name, ",{\x00")) {
-		return fmt.Errorf("%s must be a relative path inside the tree, without ./, .., a comma or a brace", attribute)
+		return about(attribute).errorf(
+			"%s must be a relative path inside the tree, without ./, .., a comma or a brace", attribute)
 	}
 
 	return nil
@@ -141,7 +141,7 @@ func checkTreePath(attribute, name string) error {
 func checkPlainWords(attribute string, words []string) error {
 	for _, word := range words {
 		if !matchesWhole(`\w[\w.:/@+ -]*`, word) {
-			return fmt.Errorf("%s must be names of letters, digits and . _ - : / @ +", attribute)
+			return about(attribute).errorf("%s must be names of letters, digits and . _ - : / @ +", attribute)
 		}
 	}
 

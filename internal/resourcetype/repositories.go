@@ -1,8 +1,6 @@
 package resourcetype
 
 import (
-	"fmt"
-
 	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
 	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
@@ -28,7 +26,7 @@ func (r *Repository) Source() (aptsource.Source, error) {
 func (r *Repository) Validate(string) error {
 	for _, manager := range r.Managers {
 		if err := pkgname.CheckManager(manager); err != nil {
-			return fmt.Errorf("managers: %w", err)
+			return about("managers").errorf("managers: %w", err)
 		}
 	}
 

@@ -40,7 +40,7 @@ const Differs = "differs"
 // Validator is a pointer to the attributes of one resource.
 type Validator interface {
 	// Validate returns an error that names the wrong attribute and says what to change. The error repeats no value that
-	// may be secret.
+	// may be secret. Create it with about, or a resource with templates won't report it until it is rendered.
 	Validate(id string) error
 }
 

@@ -59,19 +59,19 @@ func (r *SELinuxRule) Validate(string) error {
 	case subjects != 1:
 		return errors.New("specify exactly one of boolean, port and path")
 	case r.Protocol != "" && r.Port == 0:
-		return errors.New("protocol applies only to a port: remove it")
+		return about("protocol", "port").errorf("protocol applies only to a port: remove it")
 	case r.Boolean != "":
 		return r.validateBoolean()
 	case r.Value != nil:
-		return errors.New("value applies only to a boolean: remove it")
+		return about("value", "boolean").errorf("value applies only to a boolean: remove it")
 	case !isSELinuxName(r.Type):
-		return errors.New("type must be the name of an SELinux type, such as http_port_t or httpd_sys_content_t")
+		return about("type").errorf("type must be the name of an SELinux type, such as http_port_t or httpd_sys_content_t")
 	case r.Port < 0 || r.Port > 65535:
-		return errors.New("port must be between 1 and 65535")
+		return about("port").errorf("port must be between 1 and 65535")
 	case r.Path == "":
 		return nil
 	case !matchesWhole(`[\w./@+~,=:-]+`, r.Path):
-		return errors.New("path may contain only letters, digits and . / @ + ~ , = : _ -; it is not a pattern")
+		return about("path").errorf("path may contain only letters, digits and . / @ + ~ , = : _ -; it is not a pattern")
 	}
 
 	return checkPath("path", r.Path)
@@ -79,11 +79,11 @@ func (r *SELinuxRule) Validate(string) error {
 
 func (r *SELinuxRule) validateBoolean() error {
 	if !isSELinuxName(r.Boolean) {
-		return errors.New("boolean must be a name such as httpd_can_network_connect")
+		return about("boolean").errorf("boolean must be a name such as httpd_can_network_connect")
 	}
 
 	if r.Type != "" {
-		return errors.New("type applies only to a port or path: remove it")
+		return about("type", "port", "path").errorf("type applies only to a port or path: remove it")
 	}
 
 	return nil

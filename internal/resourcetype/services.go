@@ -3,7 +3,6 @@ package resourcetype
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"strings"
 	"time"
 
@@ -47,9 +46,10 @@ func (s *Service) Validate(id string) error {
 	case !serviceName().MatchString(id):
 		return errors.New(`the name cannot be used on a machine: use letters, digits and - . _ : @ \`)
 	case s.StartTimeout != nil && (*s.StartTimeout < 1 || *s.StartTimeout > MaxStartTimeout):
-		return fmt.Errorf("startTimeout must be 1 to %d seconds", MaxStartTimeout)
+		return about("startTimeout").errorf("startTimeout must be 1 to %d seconds", MaxStartTimeout)
 	case len(s.Health) > maxHealthBytes || strings.ContainsRune(s.Health, 0):
-		return fmt.Errorf("health has a NUL character or more than %d bytes: put it into a script", maxHealthBytes)
+		return about("health").errorf(
+			"health has a NUL character or more than %d bytes: put it into a script", maxHealthBytes)
 	}
 
 	return nil

@@ -1,7 +1,6 @@
 package resourcetype
 
 import (
-	"fmt"
 	"strconv"
 	"time"
 )
@@ -21,7 +20,7 @@ func ExpiryDay(expires string) (string, error) {
 	// Day 0 means "never" to some programs, and day 1 marks a locked account.
 	date, err := time.Parse(time.DateOnly, expires)
 	if err != nil || date.Unix() < 2*secondsPerDay {
-		return "", fmt.Errorf("expires is %.40q: write a date such as 2031-12-31, or %s", expires, NeverExpires)
+		return "", about("expires").errorf("expires is %.40q: write a date such as 2031-12-31, or %s", expires, NeverExpires)
 	}
 
 	return strconv.FormatInt(date.Unix()/secondsPerDay, 10), nil

@@ -4,7 +4,6 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"strings"
 )
 
@@ -45,7 +44,7 @@ func (s *SSHKeys) Validate(string) error {
 	if removeAll := s.Exclusive && s.Ensure == "absent"; removeAll && len(s.Keys) > 0 {
 		return errors.New("an exclusive set that is absent removes all keys: omit keys or exclusive")
 	} else if !removeAll && len(s.Keys) == 0 {
-		return errors.New("keys is missing: specify at least one public key")
+		return about("keys").errorf("keys is missing: specify at least one public key")
 	}
 
 	seen := map[string]bool{}
@@ -53,19 +52,20 @@ func (s *SSHKeys) Validate(string) error {
 		key, ok := ParseAuthorizedKey(line)
 		switch {
 		case strings.Contains(line, "PRIVATE KEY"):
-			return fmt.Errorf("keys: item %d is a private key; use the content of its .pub file", i+1)
+			return about("keys").errorf("keys: item %d is a private key; use the content of its .pub file", i+1)
 		case !ok || !key.isComplete():
-			return fmt.Errorf("keys: item %d is not a complete public key of the form [OPTIONS] TYPE BASE64 [COMMENT]", i+1)
+			return about("keys").errorf(
+				"keys: item %d is not a complete public key of the form [OPTIONS] TYPE BASE64 [COMMENT]", i+1)
 		case seen[key.Data]:
-			return fmt.Errorf("keys: item %d repeats an earlier key", i+1)
+			return about("keys").errorf("keys: item %d repeats an earlier key", i+1)
 		}
 
 		if err := checkOneLine("it", strings.TrimSpace(line)); err != nil {
-			return fmt.Errorf("keys: item %d: %w", i+1, err)
+			return about("keys").errorf("keys: item %d: %w", i+1, err)
 		}
 
 		if err := checkKeyOptions(key.Options); err != nil {
-			return fmt.Errorf("keys: item %d: %w", i+1, err)
+			return about("keys").errorf("keys: item %d: %w", i+1, err)
 		}
 
 		seen[key.Data] = true

@@ -1,9 +1,6 @@
 package resourcetype
 
-import (
-	"errors"
-	"strings"
-)
+import "strings"
 
 // Sudoers is a file of rules in /etc/sudoers.d. It has the name of the resource.
 type Sudoers struct {
@@ -28,20 +25,20 @@ func (s *Sudoers) ID(name string) string { return name }
 // Validate implements Attributes.
 func (s *Sudoers) Validate(string) error {
 	if strings.TrimSpace(s.Content) == "" && s.Ensure != "absent" {
-		return errors.New("content is missing: specify the rules")
+		return about("content").errorf("content is missing: specify the rules")
 	}
 
 	if strings.ContainsAny(s.Content, "\r\x00") {
-		return errors.New("content contains a carriage return or NUL: end lines with a line feed alone")
+		return about("content").errorf("content contains a carriage return or NUL: end lines with a line feed alone")
 	}
 
 	// visudo accepts these in a copy, but they break the policy once the file is in its place.
 	if matchesWhole(`(?s).*\\[ \t]*\n?`, s.Content) {
-		return errors.New("content ends with a backslash, which would join it with the next file")
+		return about("content").errorf("content ends with a backslash, which would join it with the next file")
 	}
 
 	if matchesWhole(`(?s)(.*\n)?[ \t]*[@#]include(dir)?[ \t]+"?/etc/sudoers(\.d/*)?"?(\s.*)?`, s.Content) {
-		return errors.New("content includes /etc/sudoers or /etc/sudoers.d, and so itself: remove that line")
+		return about("content").errorf("content includes /etc/sudoers or /etc/sudoers.d, and so itself: remove that line")
 	}
 
 	return nil

@@ -1,9 +1,6 @@
 package resourcetype
 
-import (
-	"errors"
-	"strings"
-)
+import "strings"
 
 // Sysctl is a parameter of the kernel.
 type Sysctl struct {
@@ -50,13 +47,13 @@ func (s *Sysctl) ID(string) string {
 func (s *Sysctl) Validate(string) error {
 	switch {
 	case len(s.Key) > 255 || !matchesWhole(`\w+([./][\w@:+-]+)+`, s.Key):
-		return errors.New("key must be the name of one parameter, such as net.ipv4.ip_forward")
+		return about("key").errorf("key must be the name of one parameter, such as net.ipv4.ip_forward")
 	case s.Ensure == "absent":
 		return nil
 	case s.Value == nil:
-		return errors.New("value is missing")
+		return about("value").errorf("value is missing")
 	case s.Persist != nil && !*s.Persist && s.Apply != nil && !*s.Apply:
-		return errors.New("persist and apply are both false, so the value would have no effect")
+		return about("persist", "apply").errorf("persist and apply are both false, so the value would have no effect")
 	}
 
 	return checkOneLine("value", *s.Value)

@@ -8,7 +8,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/muster-hq/muster/internal/exactjson"
 )
@@ -100,7 +99,7 @@ func (d Definition) IsSecret(attribute string) bool {
 func (d Definition) CheckSecrets(attributes []string) error {
 	for _, name := range attributes {
 		if d.field(name).Tag.Get("exposed") != "" {
-			return fmt.Errorf("attribute %q: %w, which every user of the host could see: "+
+			return about(name).errorf("attribute %q: %w, which every user of the host could see: "+
 				"pass the secret in environment, or mount a file with it", name, ErrReadsSecret)
 		}
 	}
@@ -215,15 +214,16 @@ func (d Definition) checkLiterals(id string, given map[string]any, templated []s
 	}
 
 	err := into.Validate(id)
-	if err == nil {
+	invalid, ok := errors.AsType[*attributeError](err)
+	if !ok || given[invalid.attributes[0]] == nil {
 		return nil
 	}
 
-	// By convention, an error starts with the name of the attribute at fault. Ignore the error if it also mentions a
-	// templated attribute, or if an enum such as ensure is templated, because enums decide which rules apply.
-	words := strings.FieldsFunc(err.Error(), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
-	involved := func(name string) bool { return slices.Contains(words, name) || d.field(name).Tag.Get("enum") != "" }
-	if len(words) == 0 || given[words[0]] == nil || slices.ContainsFunc(templated, involved) {
+	// An enum such as ensure decides which rules apply, so any error may depend on it.
+	mayBeCause := func(name string) bool {
+		return slices.Contains(invalid.attributes, name) || d.field(name).Tag.Get("enum") != ""
+	}
+	if slices.ContainsFunc(templated, mayBeCause) {
 		return nil
 	}
 

@@ -1,8 +1,6 @@
 package resourcetype
 
 import (
-	"errors"
-	"fmt"
 	"maps"
 	"regexp"
 	"slices"
@@ -17,11 +15,11 @@ const maxLineLength = 16 << 10
 func checkOneLine(attribute string, values ...string) error {
 	for _, value := range values {
 		if strings.ContainsFunc(value, func(r rune) bool { return r != '\t' && unicode.IsControl(r) }) {
-			return fmt.Errorf("%s contains a line break or another control character", attribute)
+			return about(attribute).errorf("%s contains a line break or another control character", attribute)
 		}
 
 		if len(value) > maxLineLength {
-			return fmt.Errorf("%s is longer than %d bytes", attribute, maxLineLength)
+			return about(attribute).errorf("%s is longer than %d bytes", attribute, maxLineLength)
 		}
 	}
 
@@ -36,15 +34,15 @@ func matchesWhole(pattern, text string) bool {
 // checkEditedFile checks the attributes that lines, blocks and INI keys share.
 func checkEditedFile(path, owner, mode string, validate []string) error {
 	if err := checkLogin(owner); err != nil {
-		return fmt.Errorf("owner: the %w", err)
+		return about("owner").errorf("owner: the %w", err)
 	}
 
 	if mode != "" && !matchesWhole(`0?[4-7][0-7]{2}`, mode) {
-		return errors.New(`mode must be three octal digits that let the owner read, such as "600"`)
+		return about("mode").errorf(`mode must be three octal digits that let the owner read, such as "600"`)
 	}
 
 	if strings.Contains(path, "#") {
-		return errors.New("path cannot contain #")
+		return about("path").errorf("path cannot contain #")
 	}
 
 	if err := CheckValidator(validate); err != nil {
@@ -58,7 +56,8 @@ func checkEditedFile(path, owner, mode string, validate []string) error {
 // one of its arguments must contain %s.
 func CheckValidator(validate []string) error {
 	if len(validate) > 0 && !strings.Contains(strings.Join(validate[1:], " "), "%s") {
-		return errors.New(`validate needs an argument with %s for the file to check, as in ["sshd", "-t", "-f", "%s"]`)
+		return about("validate").errorf(
+			`validate needs an argument with %%s for the file to check, as in ["sshd", "-t", "-f", "%%s"]`)
 	}
 
 	return nil
@@ -67,7 +66,7 @@ func CheckValidator(validate []string) error {
 // checkLogin returns an error unless user is empty or a valid login name.
 func checkLogin(user string) error {
 	if user != "" && (len(user) > 64 || !matchesWhole(`\w[\w.@-]*`, user)) {
-		return errors.New("user must be a login name: up to 64 letters, digits and _ . @ -")
+		return about("user").errorf("user must be a login name: up to 64 letters, digits and _ . @ -")
 	}
 
 	return nil
@@ -77,11 +76,11 @@ func checkLogin(user string) error {
 func checkVariables(environment map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(environment)) {
 		if !matchesWhole(`[A-Za-z_]\w*`, name) {
-			return fmt.Errorf("environment: %.40q is not the name of a variable", name)
+			return about("environment").errorf("environment: %.40q is not the name of a variable", name)
 		}
 
-		if err := checkOneLine("environment: "+name, environment[name]); err != nil {
-			return err
+		if err := checkOneLine(name, environment[name]); err != nil {
+			return about("environment").errorf("environment: %w", err)
 		}
 	}
 

@@ -1,9 +1,6 @@
 package resourcetype
 
-import (
-	"errors"
-	"strings"
-)
+import "strings"
 
 // Timer is a program that systemd runs on a schedule.
 type Timer struct {
@@ -41,12 +38,12 @@ func (t *Timer) Validate(string) error {
 	case t.Ensure == "absent":
 		return nil
 	case !matchesWhole(`[\w*@][\w *,./:~+-]*`, t.Calendar):
-		return errors.New(`calendar must be an event of systemd.time(7), such as "daily" or "Mon..Fri 02:30"`)
+		return about("calendar").errorf(`calendar must be an event of systemd.time(7), such as "daily" or "Mon..Fri 02:30"`)
 	case len(t.Command) == 0 || !matchesWhole(`\w[\w.+-]*|/[^"'\\$[:cntrl:]]+`, t.Command[0]):
-		return errors.New(
+		return about("command").errorf(
 			"command must begin with the name or the absolute path of a program; each argument is an item of its own")
 	case strings.Contains(strings.Join(t.Command, ""), "\x00"):
-		return errors.New("command contains a NUL character")
+		return about("command").errorf("command contains a NUL character")
 	}
 
 	if err := checkLogin(t.User); err != nil {

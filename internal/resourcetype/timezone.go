@@ -1,7 +1,5 @@
 package resourcetype
 
-import "errors"
-
 // Timezone is the time zone of the machine.
 type Timezone struct {
 	// Zone is the name of a time zone in /usr/share/zoneinfo.
@@ -23,7 +21,7 @@ func (t *Timezone) ID(string) string { return "timezone" }
 // Validate implements Attributes.
 func (t *Timezone) Validate(string) error {
 	if len(t.Zone) > 64 || !matchesWhole(`[A-Z][\w+-]*(/[\w+-]+)*`, t.Zone) {
-		return errors.New("zone must be a name such as Europe/Brussels or UTC")
+		return about("zone").errorf("zone must be a name such as Europe/Brussels or UTC")
 	}
 
 	return nil

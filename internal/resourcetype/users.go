@@ -1,7 +1,6 @@
 package resourcetype
 
 import (
-	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -81,7 +80,8 @@ func (u *User) Validate(id string) error {
 	}
 
 	if strings.ContainsAny(u.FullName+u.Shell+u.Password+u.Home, ":\n\x00") {
-		return errors.New("fullName, shell, home and password cannot contain a colon or a line break")
+		return about("fullName", "shell", "home", "password").errorf(
+			"fullName, shell, home and password cannot contain a colon or a line break")
 	}
 
 	if _, err := ExpiryDay(u.Expires); err != nil && u.Expires != "" {
@@ -89,7 +89,8 @@ func (u *User) Validate(id string) error {
 	}
 
 	if id == "root" && u.IsLocked() {
-		return errors.New(`accountLocked would also stop root's cron jobs: to disable its password, set password to "!"`)
+		return about("accountLocked").errorf(
+			`accountLocked would also stop root's cron jobs: to disable its password, set password to "!"`)
 	}
 
 	return nil

@@ -52,12 +52,11 @@ func attributeError(attribute string, err error) error {
 	var templateErr *freemarker.Error
 	if errors.As(err, &templateErr) &&
 		(templateErr.Phase == freemarker.ParsePhase || templateErr.Kind == freemarker.Missing) {
-		return fmt.Errorf(
-			`attribute %q: %w (if the text is not a template, as with a shell's ${NAME}, add "verbatim": true to the resource)`,
-			attribute, err)
+		err = fmt.Errorf(
+			`%w (if the text is not a template, as with a shell's ${NAME}, add "verbatim": true to the resource)`, err)
 	}
 
-	return fmt.Errorf("attribute %q: %w", attribute, err)
+	return resourcetype.InAttribute(attribute, err)
 }
 
 // checkEntryTemplates returns an Invalid error if an attribute of one of the application's entries contains an invalid
