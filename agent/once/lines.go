@@ -2,12 +2,12 @@ package once
 
 import (
 	"bytes"
-	"fmt"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // flushInterval is the time for which output is collected before it is sent.
@@ -88,7 +88,7 @@ func (l *lines) flush() {
 	whole := bytes.LastIndexByte(l.pending, '\n') + 1
 	text := strings.ToValidUTF8(string(l.pending[:whole]), "\uFFFD")
 	if l.omitted > 0 {
-		text += fmt.Sprintf("[%d bytes left out]\n", l.omitted)
+		text += redact.GapLine(l.omitted)
 	}
 
 	switch {

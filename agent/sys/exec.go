@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/muster-hq/muster/internal/redact"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -399,7 +400,7 @@ func (h *headTail) String() string {
 	var b strings.Builder
 	b.Write(h.head)
 	if h.truncated() {
-		fmt.Fprintf(&b, "\n[%d bytes left out]\n", h.total-len(h.head)-len(h.tail))
+		b.WriteString("\n" + redact.GapLine(h.total-len(h.head)-len(h.tail)))
 	}
 
 	b.Write(h.tail[h.next:])

@@ -11,8 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
-
-	"github.com/muster-hq/muster/internal/pattern"
 )
 
 const (
@@ -20,12 +18,10 @@ const (
 	fragmentSize = 6  // bytes of the shortest fragment that Options.Fragments masks
 	shortSecret  = 3  // bytes up to which a string is too common to identify a secret
 
-	// maxCuts limits how many truncation marks in a string are checked for partial secrets. The agent and the server
+	// maxCuts limits how many gaps in a string are checked for partial secrets. The agent and the server
 	// each add at most one.
 	maxCuts = 4
 )
-
-var truncationMark = pattern.Lazy(`\n(\[|\.\.\. )\d+ bytes left out(\]| \.\.\.)\n`)
 
 // Options adjust what Values masks.
 type Options struct {
@@ -203,7 +199,7 @@ func isWordByte(b byte) bool {
 // returns their lengths by their offsets.
 func (v *Values) remainsAtCuts(text string) map[int]int {
 	remains := map[int]int{}
-	for _, cut := range truncationMark().FindAllStringIndex(text, maxCuts) {
+	for _, cut := range Gaps(text, maxCuts) {
 		for _, piece := range v.pieces {
 			for n := shortSecret + 1; n < len(piece); n++ {
 				if strings.HasSuffix(text[:cut[0]], piece[:n]) {

@@ -79,8 +79,8 @@ func TestPartsOfLongSecretsAreMasked(t *testing.T) {
 	}
 
 	s := secret.String()
-	text := s[:500] + "\n... 100000 bytes left out ...\n" + s[len(s)-500:]
-	if out := hostSecrets(s).Mask(text); out != "********\n... 100000 bytes left out ...\n********" {
+	text := s[:500] + "\n" + GapLine(100000) + s[len(s)-500:]
+	if out := hostSecrets(s).Mask(text); out != "********\n[100000 bytes left out]\n********" {
 		t.Errorf("%.200s", out)
 	}
 }

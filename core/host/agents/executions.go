@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // Limits of stored output, in bytes.
@@ -363,6 +364,7 @@ func cutMiddle(text string, limit int) string {
 	}
 
 	half := limit/2 - 32 // leaves room for the note
-	return fmt.Sprintf("%s\n[%d bytes left out]\n%s",
-		strings.ToValidUTF8(text[:half], ""), len(text)-2*half, strings.ToValidUTF8(text[len(text)-half:], ""))
+	head := strings.ToValidUTF8(text[:half], "")
+	tail := strings.ToValidUTF8(text[len(text)-half:], "")
+	return head + "\n" + redact.GapLine(len(text)-2*half) + tail
 }

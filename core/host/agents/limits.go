@@ -2,13 +2,13 @@ package agents
 
 import (
 	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // A change is one row, so the change and everything that agents report of it must fit one commit
@@ -42,8 +42,8 @@ func Truncate(s string, limit int) string {
 	for keep := min(len(s), limit); keep > 1; keep = keep * 3 / 4 {
 		head := s[:keep/2]
 		tail := s[len(s)-keep/2:]
-		out := strings.ToValidUTF8(head, "") + fmt.Sprintf("\n... %d bytes left out ...\n",
-			len(s)-len(head)-len(tail)) + strings.ToValidUTF8(tail, "")
+		gap := redact.GapLine(len(s) - len(head) - len(tail))
+		out := strings.ToValidUTF8(head, "") + "\n" + gap + strings.ToValidUTF8(tail, "")
 		if jsonLen(out) <= limit {
 			return out
 		}

@@ -22,6 +22,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/redact"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
@@ -249,8 +250,7 @@ func (p *Proposal) checkObserved() error {
 		text := string(p.observed[name])
 		switch {
 		case name == "content" && p.Drift.Type == model.TypeFiles:
-		// This is the marker of a truncated value.
-		case strings.Contains(text, " bytes left out"):
+		case redact.HasGap(text):
 			return fmt.Errorf("the value of %.40q is too long for a report: edit the application", name)
 		case strings.ContainsRune(text, unicode.ReplacementChar) || strings.Contains(text, `\ufffd`):
 			return fmt.Errorf("the value of %.40q is not UTF-8 text: reapply or waive", name)

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/redact"
 	"github.com/muster-hq/muster/internal/sleep"
 	"github.com/muster-hq/muster/internal/slicesx"
 )
@@ -410,8 +411,8 @@ func notStreamed(streamed, stored string) (string, bool) {
 	}
 
 	const overlap = 1 << 10
-	const gapMarker = " bytes left out]\n" // ends the line that replaces the middle of long output (words:allow)
-	if _, end, cut := strings.Cut(stored, gapMarker); cut && !strings.Contains(streamed, gapMarker) {
+	if gaps := redact.Gaps(stored, 1); len(gaps) > 0 && !redact.HasGap(streamed) {
+		end := stored[gaps[0][1]:]
 		if _, rest, ok := strings.Cut(end, streamed[max(0, len(streamed)-overlap):]); ok {
 			return rest, true
 		}
