@@ -37,8 +37,9 @@ const (
 type Discovery struct {
 	Name  string // ORGANIZATION/ENVIRONMENT
 	Trust string // the fingerprint of the CA and the organization, or TrustFirstUse
-	// Waiting is called with a human-readable status after each request that did not enroll the machine. It may be nil.
-	Waiting func(status string)
+	// Waiting is called with a human-readable status after each request that did not enroll the machine. isListed
+	// says whether the machine is on the waiting list. It may be nil.
+	Waiting func(status string, isListed bool)
 	// Interval replaces the first pause between requests, 10 seconds.
 	Interval time.Duration
 }
@@ -140,7 +141,7 @@ func Discover(ctx context.Context, s *State, o EnrollOptions, d Discovery) error
 		}
 
 		if d.Waiting != nil {
-			d.Waiting(lastStatus)
+			d.Waiting(lastStatus, errors.Is(err, notYetError("")))
 		}
 
 		// Up to 20% of jitter spreads the requests of machines that started together.
@@ -175,7 +176,7 @@ func logWaitingStatus(log *slog.Logger, status string, err error) {
 	}
 }
 
-// waitingStatus describes the outcome of a request. install.sh waits for the words "Waiting to be accepted".
+// waitingStatus describes the outcome of a request.
 func (s *State) waitingStatus(name string, err error) string {
 	switch {
 	case errors.Is(err, notYetError("")):

@@ -303,26 +303,35 @@ not_connected() {
 	fail "the agent has not connected within $wait seconds. It keeps trying: see $1"
 }
 
-# An init script knows nothing about the connection, so the agent's log and its diagnosis are used.
+# has_arrived succeeds, and prints the agent's status, once the agent is connected or waits to be accepted.
+has_arrived() {
+	read -r phase status 2>/dev/null <"$progress" || return 1
+	case $phase in
+	connected | waiting) printf '%s\n' "$status" ;;
+	*) return 1 ;;
+	esac
+}
+
 start_init_script() {
 	"$init_script" stop </dev/null >/dev/null 2>&1 || :
+	rm -f "$progress"
 	logged=$(wc -c 2>/dev/null <"$log") || logged=0
 	"$init_script" start </dev/null
 	echo "Waiting for the agent to connect"
 	deadline=$(($(date +%s) + wait))
-	until [ -e "$identity" ] && muster-agent doctor -o json >"$work/log" 2>&1 && grep -q '"running": *true' "$work/log"; do
-		if tail -c "+$((logged + 1))" "$log" | grep '^muster-agent: ' >&2; then
+	until has_arrived; do
+		# An init script doesn't tell that the agent has exited. But a running agent logs only JSON objects, so any
+		# other line is its last word.
+		if tail -c "+$((logged + 1))" "$log" | grep '^[^{]' >&2; then
 			if [ ! -e "$identity" ]; then # it would repeat the refused request for ever
 				remove_init_script
 				rm -f "$etc/token"
 			fi
 			fail "the agent has stopped: correct the cause, then run this again"
 		fi
-		if [ ! -e "$identity" ] && tail -c "+$((logged + 1))" "$log" | grep -o 'Waiting to be accepted[^"]*'; then return; fi
 		[ "$(date +%s)" -lt "$deadline" ] || not_connected "$log"
 		sleep 0.5
 	done
-	echo "Connected; enrolled as host $(muster-agent status | sed -n 's/^host  *//p')"
 }
 
 property() { systemctl show --value -p "$1" muster-agent; }
@@ -342,7 +351,7 @@ start_unit() {
 	systemctl restart muster-agent || agent_failed
 	echo "Waiting for the agent to connect"
 	deadline=$(($(date +%s) + wait)) pid=$(property MainPID)
-	until property StatusText | grep -e '^Connected' -e '^Waiting to be accepted'; do
+	until has_arrived; do
 		if [ "$pid" = 0 ] || [ "$pid" != "$(property MainPID)" ]; then agent_failed; fi
 		[ "$(date +%s)" -lt "$deadline" ] || not_connected "journalctl -u muster-agent"
 		sleep 0.3
@@ -376,7 +385,7 @@ main() {
 	umask 022
 	export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
 	etc=/etc/muster-agent identity=/var/lib/muster-agent/identity.json terminal='' work=''
-	config=$etc/agent.yaml log=/var/log/muster-agent.log
+	config=$etc/agent.yaml log=/var/log/muster-agent.log progress=/var/lib/muster-agent/progress
 	init_script=/etc/init.d/muster-agent unit=/etc/systemd/system/muster-agent.service
 	trap clean_up EXIT
 	trap 'exit 1' HUP INT TERM

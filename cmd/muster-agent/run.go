@@ -286,8 +286,9 @@ func runAgent(
 
 	defer state.Close()
 
-	service.Ready("Connecting to the bus") // an unreachable bus must not delay the boot
-	if err := enroll(ctx, f, state, service, log); err != nil {
+	progress := progress{service: service, stateDir: state.Dir}
+	progress.report(phaseConnecting, "Connecting to the bus") // an unreachable bus must not delay the boot
+	if err := enroll(ctx, f, state, progress, log); err != nil {
 		return err
 	}
 
@@ -355,7 +356,7 @@ func runAgent(
 		Patcher:       patcherOf(system, types, filepath.Join(state.Dir, "updates.json")),
 		Streams:       f.streams(state, log),
 		OrderEnded:    func() { freeMemory.Reset(freeMemoryDelay) },
-		Connected:     func(up bool) { service.Ready(serviceStatus(up, id)) },
+		Connected:     func(up bool) { progress.reportConnection(up, id) },
 		// If the bus refuses the agent or has an unknown certificate, a new enrollment token may let it recover.
 		Refused:   f.withToken(state, log, agent.LeaveIfDeleted),
 		Untrusted: f.withToken(state, log, agent.FollowToken),
@@ -400,16 +401,6 @@ func (f *runFlags) withToken(
 	}
 }
 
-// serviceStatus returns the line that systemctl status shows. install.sh waits for the word "Connected".
-func serviceStatus(connected bool, id agent.Identity) string {
-	if !connected {
-		return "Not connected to the bus; muster-agent doctor says why"
-	}
-
-	return fmt.Sprintf("Connected; enrolled as host %s in environment %s of organization %s",
-		id.Host, id.Environment, id.Organization)
-}
-
 // enrollOptions reads the token file and returns how to enroll the machine with it.
 func (f *runFlags) enrollOptions(log *slog.Logger) (agent.EnrollOptions, error) {
 	o := agent.EnrollOptions{Log: log, URLs: f.urls, Proxy: f.proxy, Name: f.name, Facts: agent.Facts(f.root)}
@@ -438,7 +429,7 @@ func (f *runFlags) usesDiscovery(tokenErr error) bool {
 
 // enroll registers the machine with the cluster, unless it already has an identity. It uses the token file or, with
 // --discover and no token file, asks to join and waits until someone accepts the machine.
-func enroll(ctx context.Context, f runFlags, state *agent.State, service *sdnotify.Service, log *slog.Logger) error {
+func enroll(ctx context.Context, f runFlags, state *agent.State, progress progress, log *slog.Logger) error {
 	if f.tokenFile == "" && f.discovery.Name == "" && state.Identity == nil {
 		return usageError("this machine is not enrolled yet: pass an enrollment token with --token-file, or --discover")
 	}
@@ -473,7 +464,7 @@ func enroll(ctx context.Context, f runFlags, state *agent.State, service *sdnoti
 	}
 
 	if discovers {
-		f.discovery.Waiting = service.Ready // shows the status in systemctl status
+		f.discovery.Waiting = progress.reportDiscovery
 		return agent.Discover(ctx, state, o, f.discovery)
 	}
 
