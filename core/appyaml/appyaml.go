@@ -164,8 +164,8 @@ func (a *Application) Locate(err error) error {
 	}
 
 	located := &model.Error{Code: model.Invalid}
-	for _, message := range invalid.Messages {
-		text := a.positionOf(message) + ": " + AsWritten(a.node, message)
+	for i, message := range invalid.Messages {
+		text := a.positionOf(invalid.PathOf(i), message) + ": " + AsWritten(a.node, message)
 		located.Messages = append(located.Messages, strings.TrimPrefix(text, ": "))
 	}
 
@@ -173,12 +173,12 @@ func (a *Application) Locate(err error) error {
 }
 
 // positionOf returns the file and line that a message refers to, or only the file if the line is unknown.
-func (a *Application) positionOf(message string) string {
+func (a *Application) positionOf(path, message string) string {
 	if a.node == nil {
 		return a.file
 	}
 
-	if found := Locate(a.node, message); found != a.node {
+	if found := Locate(a.node, path, message); found != a.node {
 		return found.At()
 	}
 

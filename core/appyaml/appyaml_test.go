@@ -259,7 +259,8 @@ func TestTemplateErrorsPointIntoTheTemplate(t *testing.T) {
 		`files[0].content: file "a": template: line 1, column 8: x`: "proxy.conf:1: ",
 		`files[1].content: file "b": template: line 2, column 1: x`: "a.yaml:7: ",
 	} {
-		if err := app.Locate(model.Errorf(model.Invalid, "%s", message)); err.Error() != want+message {
+		path, _, _ := strings.Cut(message, ":")
+		if err := app.Locate(model.InvalidAt(path, "%s", message)); err.Error() != want+message {
 			t.Errorf("got %v, want it at %s", err, want)
 		}
 	}

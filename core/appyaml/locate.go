@@ -8,22 +8,21 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// Locate returns the position in the user's YAML that a validation message refers to. app is the result of Expand. The
-// server's messages only name things, so this is a heuristic. If nothing matches, it returns app.
-func Locate(app *yamldoc.Node, message string) *yamldoc.Node {
-	// Messages start either with a path such as files[1].when, or with a resource such as file "motd".
-	found := app.Locate(message)
-	resource, rest := namedResource(app, message)
-	if path := regexp.MustCompile(`^[a-z]+\[\d+\]`).FindString(message); path != "" {
-		resource = app.Follow(path)
-		rest = message
+// Locate returns the position in the user's YAML of a validation message. app is the result of Expand, and path is the
+// message's entry in model.Error.Paths. Where the path is empty or names a whole resource, Locate guesses from the
+// names that the message mentions. If nothing matches, it returns app.
+func Locate(app *yamldoc.Node, path, message string) *yamldoc.Node {
+	item, field, _ := strings.Cut(path, ".")
+	resource := app.Follow(item)
+	if resource == app {
+		return app.Locate(message)
 	}
 
-	if resource != nil {
-		found = cmp.Or(MentionedField(resource, rest), resource)
+	found := app.Follow(path)
+	if field == "" {
+		found = cmp.Or(MentionedField(resource, message), resource)
 	}
 
 	// An error in a file's template has a line number that counts from the start of the content.
@@ -37,35 +36,10 @@ func Locate(app *yamldoc.Node, message string) *yamldoc.Node {
 	return content.AtLine(line)
 }
 
-// namedResource returns the resource or parameter whose name is the first string that a message quotes, and the rest of
-// the message. It returns nil if there is none.
-func namedResource(app *yamldoc.Node, message string) (resource *yamldoc.Node, rest string) {
-	before, quoted, _ := strings.Cut(message, `"`)
-	name, rest, ok := strings.Cut(quoted, `"`)
-	if !ok {
-		return nil, ""
-	}
-
-	// A package and a service often share a name, so the message must also mention the right type.
-	for _, list := range app.Keys {
-		if !strings.Contains(before, resourcetype.Noun(strings.Replace(list, "repositories", "repos", 1))) {
-			continue
-		}
-
-		for _, item := range app.List(list) {
-			label := strings.TrimPrefix(item.Get("collection").Text()+"/"+item.Get("name").Text(), "/")
-			if label == name {
-				return item, rest
-			}
-		}
-	}
-
-	return nil, ""
-}
-
-// MentionedField returns the first field or attribute of a resource that a message mentions, or nil.
+// MentionedField returns the first field or attribute of a resource that a message mentions outside of quotes, or
+// nil.
 func MentionedField(resource *yamldoc.Node, message string) *yamldoc.Node {
-	for _, word := range regexp.MustCompile(`[A-Za-z]+`).FindAllString(message, -1) {
+	for _, word := range regexp.MustCompile(`"[^"]*"|[A-Za-z]+`).FindAllString(message, -1) {
 		field := cmp.Or(resource.Get("attributes").Get(word), resource.Get(word))
 		if field != nil && !slices.Contains([]string{"attributes", "collection"}, word) {
 			return field

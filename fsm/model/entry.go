@@ -345,8 +345,8 @@ func (a *Application) validateEntries(c *checker) {
 
 	if len(a.Entries) > 0 {
 		f := a.Footprint()
-		if overlap := f.Overlap(f); overlap != "" {
-			c.fail("%s", overlap)
+		if overlap := f.Overlap(f); overlap != nil {
+			c.fail("%s", overlap.Reason)
 		}
 	}
 }

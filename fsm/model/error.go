@@ -67,6 +67,15 @@ type Error struct {
 	Subject string    // see the kinds
 }
 
+// PathOf returns the path of the field that Messages[i] is about, or "".
+func (e *Error) PathOf(i int) string {
+	if i >= len(e.Paths) {
+		return ""
+	}
+
+	return e.Paths[i]
+}
+
 // WithKind sets the error's kind and subject, and returns the error.
 func (e *Error) WithKind(kind ErrorKind, subject string) *Error {
 	e.Kind = kind

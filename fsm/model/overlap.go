@@ -20,7 +20,7 @@ type Footprint struct {
 	writes    []write
 	links     map[string]string // absolute targets of symbolic links, by path
 	names     map[string]string // ids of hosts entries, by their names and aliases
-	duplicate string            // message about a name that two hosts entries share, or ""
+	duplicate *Overlap          // two hosts entries that share a name, or nil
 }
 
 // holder is an archive or a git checkout. It manages the files in a directory, but only the machine knows which ones.
@@ -109,7 +109,7 @@ func (f *Footprint) addHostNames(e *Entry, attributes map[string]any) {
 	for _, name := range append(aliases, id) {
 		name = strings.ToLower(name)
 		if other := f.names[name]; other != "" && other != id {
-			f.duplicate = describeSharedName(name, other, id)
+			f.duplicate = sharedName(name, other, id)
 		}
 
 		f.names[name] = id
@@ -133,23 +133,30 @@ func (e *Entry) literalStrings(value any) (items []string, known bool) {
 	return items, e.Verbatim || !slices.ContainsFunc(items, resourcetype.IsTemplate)
 }
 
-func describeSharedName(name, first, second string) string {
-	return fmt.Sprintf(
+// Overlap describes two resources that would keep undoing each other's changes.
+type Overlap struct {
+	Reason   string
+	Subjects []string // the path of the file, or the ids of the two hosts entries
+}
+
+func sharedName(name, first, second string) *Overlap {
+	reason := fmt.Sprintf(
 		"the hosts entries %s and %s both describe the name %s, so each would undo the other: keep it in one",
 		first, second, name)
+	return &Overlap{Reason: reason, Subjects: []string{first, second}}
 }
 
 // Overlap looks for a resource in f and a different resource in other that would keep undoing each other's changes. It
-// returns a message about the first such pair, or "" if it finds none. other may be f itself. The check is not
+// returns the first such pair, or nil if it finds none. other may be f itself. The check is not
 // symmetric, so call it in both directions for two applications.
-func (f *Footprint) Overlap(other *Footprint) string {
-	if f == other && f.duplicate != "" {
+func (f *Footprint) Overlap(other *Footprint) *Overlap {
+	if f == other && f.duplicate != nil {
 		return f.duplicate
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(f.names)) {
 		if id := other.names[name]; id != "" && id != f.names[name] {
-			return describeSharedName(name, f.names[name], id)
+			return sharedName(name, f.names[name], id)
 		}
 	}
 
@@ -157,12 +164,12 @@ func (f *Footprint) Overlap(other *Footprint) string {
 }
 
 // fileOverlap detects a conflict between two applications on a host. A footprint lists the paths that an application
-// manages, and its holders are the archives and checkouts that fill a whole directory. fileOverlap returns a message
-// about the first file that other writes inside one of f's holders, or "". It gives up and returns "" after
-// maxPatternMatches comparisons.
-func (f *Footprint) fileOverlap(other *Footprint) string {
+// manages, and its holders are the archives and checkouts that fill a whole directory. fileOverlap returns the first
+// file that other writes inside one of f's holders, or nil. It gives up and returns nil after maxPatternMatches
+// comparisons.
+func (f *Footprint) fileOverlap(other *Footprint) *Overlap {
 	if len(f.holders) == 0 {
-		return ""
+		return nil
 	}
 
 	budget := maxPatternMatches
@@ -172,7 +179,7 @@ func (f *Footprint) fileOverlap(other *Footprint) string {
 		for _, h := range f.holders {
 			budget--
 			if budget < 0 {
-				return ""
+				return nil
 			}
 
 			// The archive file itself may be stored in the directory that it is unpacked into.
@@ -183,14 +190,14 @@ func (f *Footprint) fileOverlap(other *Footprint) string {
 
 			reason, patterns := h.conflictReason(w, member)
 			if reason != "" {
-				return reason
+				return &Overlap{Reason: reason, Subjects: []string{w.path}}
 			}
 
 			budget -= patterns
 		}
 	}
 
-	return ""
+	return nil
 }
 
 // conflictReason explains why the write w conflicts with the archive or checkout, or returns "" if it doesn't. member

@@ -56,8 +56,12 @@ func (r *renderer) evalOptional(x expr) (v *Value) {
 func (r *renderer) truth(x expr) bool {
 	v := r.evalRequired(x)
 	if !v.isBool() && ifExistsResult(v) == nil {
-		r.fail(x, Type, "a condition must be true or false, and %s is %s; compare it, or test it with ?? or ?has_content",
-			r.code(x), v.kindName())
+		advice := "compare it, or test it with ?? or ?has_content"
+		if v.kind == kindNumber { // 0 would pass those tests
+			advice = "compare it, for example with != 0"
+		}
+
+		r.fail(x, Type, "a condition must be true or false, and %s is %s; %s", r.code(x), v.kindName(), advice)
 	}
 
 	return v.flag

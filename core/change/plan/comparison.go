@@ -243,7 +243,8 @@ func addConflicts(all []Unapplied, r revision.View, installation *model.Installa
 	}
 
 	p.draft = d
-	for _, text := range p.conflicts() {
+	for _, conflict := range p.conflicts() {
+		text := conflict.Warning
 		if !slices.ContainsFunc(all, func(u Unapplied) bool { return u.Why == text }) {
 			all = append(all, Unapplied{Origin: model.Origin{Application: p.app.Name}, Why: text, Conflict: true})
 		}

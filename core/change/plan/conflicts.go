@@ -51,7 +51,7 @@ func indexOf(r state.Reader, app *model.ApplicationRow) resourceIndex {
 
 // conflicts returns warnings about resources in the draft that another application on the host declares differently, so
 // that each would undo the other. Its reads are untracked, because a warning is not worth retrying a transaction.
-func (p *planner) conflicts() []string {
+func (p *planner) conflicts() []Conflict {
 	r := p.r
 	if tx, ok := revision.Latest(r).(*state.Tx); ok {
 		r = revision.ViewOf(tx.Untracked(), p.host.ID)
@@ -74,22 +74,47 @@ func (p *planner) conflicts() []string {
 		// Footprints reveal clashes between different resources. compareTasks then compares the resources that both
 		// applications declare.
 		overlap := cmp.Or(own.Overlap(index.footprint), index.footprint.Overlap(own))
-		if overlap != "" && len(found.warnings) < maxConflicts {
-			warning := "in the applications " + sortedNames(p.app, other.app) + ", " + overlap
-			found.warnings = append(found.warnings, model.PlainText(warning))
+		if overlap != nil && len(found.all) < maxConflicts {
+			found.add(other, "in the applications "+sortedNames(p.app, other.app)+", "+overlap.Reason, overlap.Subjects...)
 		}
 
 		found.compareTasks(p, other, index)
 		p.draft.rendersOthers = p.draft.rendersOthers || other.data != nil
 	}
 
-	return found.warnings
+	return found.all
 }
 
-// conflictList collects the warnings of planner.conflicts.
+// Conflict is a resource that another application of the same host describes differently.
+type Conflict struct {
+	Warning  string   // the same for both applications
+	Other    string   // the name of the other application
+	Subjects []string // the paths or keys of the resources
+}
+
+// Conflicts returns the conflicts of an installation with the other applications of its host.
+func Conflicts(r revision.View, installation *model.InstallationRow) []Conflict {
+	p := newPlanner(r, installation)
+	if p == nil || p.failed != nil {
+		return nil
+	}
+
+	p.draft = Install(r, installation)
+	return p.conflicts()
+}
+
+// conflictList collects the results of planner.conflicts.
 type conflictList struct {
-	warnings []string
+	all      []Conflict
 	compared int // shared resources that were rendered for comparison, up to maxShared
+}
+
+// add appends a conflict, unless it repeats the last one, as several edits of one file do.
+func (l *conflictList) add(other *planner, warning string, subjects ...string) {
+	conflict := Conflict{Warning: model.PlainText(warning), Other: other.app.Name, Subjects: subjects}
+	if len(l.all) == 0 || l.all[len(l.all)-1].Warning != conflict.Warning {
+		l.all = append(l.all, conflict)
+	}
 }
 
 // compareTasks adds a warning for each task in p's draft that contradicts the application of other, whose resources are
@@ -98,7 +123,7 @@ func (l *conflictList) compareTasks(p, other *planner, index resourceIndex) {
 	const format = "applications %s describe %.200s differently, so each undoes the other: describe it in one of them"
 	for i := range p.draft.Tasks {
 		t := &p.draft.Tasks[i]
-		if t.Verb != VerbApply || t.Origin.Application != p.app.Name || len(l.warnings) == maxConflicts {
+		if t.Verb != VerbApply || t.Origin.Application != p.app.Name || len(l.all) == maxConflicts {
 			continue
 		}
 
@@ -111,8 +136,8 @@ func (l *conflictList) compareTasks(p, other *planner, index resourceIndex) {
 		}
 
 		if subject != "" {
-			warning := model.PlainText(fmt.Sprintf(format, sortedNames(p.app, other.app), subject))
-			l.warnings = slices.Compact(append(l.warnings, warning))
+			place, _, _ := strings.Cut(t.Resource, "#")
+			l.add(other, fmt.Sprintf(format, sortedNames(p.app, other.app), subject), place)
 		}
 	}
 }

@@ -71,7 +71,11 @@ func checkFollowers(r revision.View, host *model.HostRow, expanded *model.Applic
 // addWarnings gives the draft the current application's conflicts with other applications, and the warnings that the
 // application declares.
 func (p *planner) addWarnings() {
-	all := p.conflicts()
+	var all []string
+	for _, conflict := range p.conflicts() {
+		all = append(all, conflict.Warning)
+	}
+
 	if len(all) > 0 {
 		p.draft.Conflict = all[0]
 	}

@@ -142,9 +142,3 @@ func builtinAdvice(name string) string {
 
 	return ""
 }
-
-// explainRenderError corrects the advice for a number as a condition, because 0 would pass the suggested tests.
-func explainRenderError(message string) string {
-	return strings.Replace(message, "is a number; compare it, or test it with ?? or ?has_content",
-		"is a number; compare it, for example with != 0", 1)
-}

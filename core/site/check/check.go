@@ -72,7 +72,8 @@ func CheckTemplates(app *model.Application, contents map[string][]byte) error {
 	for i := range app.Files {
 		if f := &app.Files[i]; f.Content == nil {
 			if err := plan.CheckTemplate(rows, "", f, contents[f.Name]); err != nil {
-				return model.Errorf(model.Invalid, "files[%d]: %v", i, err)
+				path := model.ItemPath("files", i)
+				return model.InvalidAt(path, "%s: %v", path, err)
 			}
 		}
 	}

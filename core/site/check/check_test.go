@@ -216,6 +216,8 @@ func habitsOfAnsibleUsers() []habit {
 			mistake, "web.yaml:3", "each would undo the other"},
 		{"another application's file", "files: [{path: /etc/motd, content: mine}]", "",
 			mistake, "web.yaml:2", "applications common and web describe /etc/motd differently"},
+		{"a line in another application's file", "packages: [a]\nlines: [{path: /etc/motd, line: b}]", "",
+			mistake, "web.yaml:3", "applications common and web describe /etc/motd differently"},
 
 		// Handlers
 		{"a handler's name", `files: [{path: /a, content: "a", notify: Restart the server}]`, "",
@@ -295,6 +297,11 @@ func TestEachMistakeOfAnAnsibleUserIsReportedOnceWithItsLine(t *testing.T) {
 			expect(t, checkRole(t, h.app, h.setting, more...), h.kind+" "+h.position+": …"+h.message)
 		})
 	}
+}
+
+func TestWarningThatAnApplicationDeclaresIsNoConflict(t *testing.T) {
+	t.Parallel()
+	expect(t, checkRole(t, "packages: [a]\nwarnings: [{text: this restarts the server}]", ""))
 }
 
 func TestAllMistakesAreListedInOneRun(t *testing.T) {

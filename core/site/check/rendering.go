@@ -210,12 +210,8 @@ type failure struct {
 	templates []*template // that may have caused it
 }
 
-var (
-	// failedField matches the start of an error about one field or attribute.
-	failedField = regexp.MustCompile(`^(?:item "(?:[^"\\]|\\.)*": )?(?:attribute "(\w+)"|(\w+): )?`)
-	// instanceKey matches the end of a quoted name such as "site[shop]".
-	instanceKey = regexp.MustCompile(`\[[^]"]*]"`)
-)
+// instanceKey matches the end of a quoted name such as "site[shop]".
+var instanceKey = regexp.MustCompile(`\[[^]"]*]"`)
 
 // failuresOf locates the errors of an inspection.
 func (in *installation) failuresOf(result plan.Inspection) []failure {
@@ -224,19 +220,19 @@ func (in *installation) failuresOf(result plan.Inspection) []failure {
 	for _, e := range result.Unexpanded {
 		switch {
 		case e.Parameter != "":
-			f := app.failureIn(app.parameterNode(e.Parameter), e.Part, e.Err)
+			f := app.failureIn(app.parameterNode(e.Parameter), failedField(e), e.Part, e.Err)
 			f.key = e.Parameter
 			all = append(all, f)
 		case e.Place != "":
-			all = append(all, app.failureIn(app.Node.Follow(e.Place), e.Part, e.Err))
+			all = append(all, app.failureIn(app.Node.Follow(e.Place), failedField(e), e.Part, e.Err))
 		default:
-			at := appyaml.Locate(app.Node, instanceKey.ReplaceAllString(e.Error(), `"`))
+			at := appyaml.Locate(app.Node, e.Path, instanceKey.ReplaceAllString(e.Error(), `"`))
 			all = append(all, failure{err: e, at: at, templates: app.templates})
 		}
 	}
 
 	for _, e := range result.Unrendered {
-		f := app.failureIn(app.nodeOf(e.Resource), e.Resource.Ref().Label(), e.Err)
+		f := app.failureIn(app.nodeOf(e.Resource), resourcetype.AttributeAtFault(e.Err), e.Resource.Ref().Label(), e.Err)
 		if file, ok := e.Resource.(*model.File); ok {
 			f.templates = slices.DeleteFunc(slices.Clone(app.templates), func(t *template) bool {
 				return t.file != model.InstanceOf(file.Name)
@@ -249,19 +245,24 @@ func (in *installation) failuresOf(result plan.Inspection) []failure {
 	return all
 }
 
-// failureIn returns the failure for an error in an item of one of the application's lists.
-func (app *application) failureIn(item *yamldoc.Node, label string, err error) failure {
-	found := failedField.FindStringSubmatch(err.Error())
-	name := found[1] + found[2]
+// failedField returns the name of the field or attribute that could not be expanded, or "".
+func failedField(e *model.ExpansionError) string {
+	_, field, _ := strings.Cut(e.Path, ".")
+	return cmp.Or(field, resourcetype.AttributeAtFault(e.Err))
+}
+
+// failureIn returns the failure for an error in an item of one of the application's lists. name is the field or
+// attribute at fault, or "" if that is unknown.
+func (app *application) failureIn(item *yamldoc.Node, name, label string, err error) failure {
 	field := cmp.Or(item.Get("attributes").Get(name), item.Get(name))
 	if field != nil {
 		return failure{err: err, label: label, at: field, templates: app.templatesOf(item, name)}
 	}
 
-	// The message may still mention the field, after the quoted name of the resource.
-	words := regexp.MustCompile(`"[^"]*"`).ReplaceAllString(err.Error(), "")
+	// The message may still mention the field.
+	at := cmp.Or(appyaml.MentionedField(item, err.Error()), item)
 	templates := slices.DeleteFunc(app.templatesOf(item, ""), func(t *template) bool { return t.file != "" })
-	return failure{err: err, label: label, at: cmp.Or(appyaml.MentionedField(item, words), item), templates: templates}
+	return failure{err: err, label: label, at: at, templates: templates}
 }
 
 // templatesOf returns the templates in a field of an item, or in all of its fields if field is "".
@@ -373,7 +374,7 @@ func (in *installation) judge(f failure) {
 	case inTemplate && inner.Phase == freemarker.ParsePhase:
 		return // checkTexts or checkAsServer has reported it
 	case inTemplate:
-		p.message = explainRenderError(inner.Message)
+		p.message = inner.Message
 		p.kind = inner.Kind
 		p.mayBeUnsupported = inner.Kind == freemarker.Missing || inner.Kind == freemarker.Stop
 		level = in.doubtOfFailure(inner, f.templates)
@@ -411,13 +412,12 @@ func (in *installation) checkConflicts(all []*installation) {
 		return
 	}
 
-	for _, warning := range plan.Install(in.view(), in.row).Warnings {
+	for _, conflict := range plan.Conflicts(in.view(), in.row) {
 		// Both applications get the same warning. Report it once, and if possible in the user's own YAML.
-		words := strings.Fields(strings.NewReplacer(",", "", ":", "").Replace(warning))
 		isForOther := func(other *installation) bool {
 			isBetter := in.app.FromLibrary && !other.app.FromLibrary
 			isEqual := in.app.FromLibrary == other.app.FromLibrary
-			return slices.Contains(words, other.app.Name) && (isBetter || (isEqual && other.app.Name > in.app.Name))
+			return other.app.Name == conflict.Other && (isBetter || (isEqual && other.app.Name > in.app.Name))
 		}
 		if slices.ContainsFunc(all, isForOther) {
 			continue
@@ -425,12 +425,12 @@ func (in *installation) checkConflicts(all []*installation) {
 
 		at := in.app.Node
 		for _, res := range in.expanded.Resources() {
-			if file, _, _ := strings.Cut(res.Ref().Key, "#"); slices.Contains(words, file) && file != in.app.Name {
+			if file, _, _ := strings.Cut(res.Ref().Key, "#"); slices.Contains(conflict.Subjects, file) {
 				at = in.app.nodeOf(res)
 			}
 		}
 
-		in.problems = append(in.problems, problem{at: at, message: warning})
+		in.problems = append(in.problems, problem{at: at, message: conflict.Warning})
 	}
 }
 

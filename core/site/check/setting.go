@@ -3,6 +3,7 @@ package check
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"maps"
 	"regexp"
 	"slices"
@@ -97,7 +98,13 @@ func (c *checker) checkApplication(app *application) {
 	}
 
 	if err := CheckTemplates(doc, app.contents()); err != nil {
-		c.fail(appyaml.Locate(app.Node, err.Error()), "%s: %s", app.Title(), appyaml.AsWritten(app.Node, err.Error()))
+		path := ""
+		if invalid, ok := errors.AsType[*model.Error](err); ok {
+			path = invalid.PathOf(0)
+		}
+
+		at := appyaml.Locate(app.Node, path, err.Error())
+		c.fail(at, "%s: %s", app.Title(), appyaml.AsWritten(app.Node, err.Error()))
 	}
 }
 
