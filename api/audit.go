@@ -210,6 +210,9 @@ const (
 // recordCommits limits the concurrent commits that record a read of the secrets of many organizations.
 const recordCommits = 8
 
+// verbReadSecrets starts the message of a record about a read.
+const verbReadSecrets = "read secrets of"
+
 // auditSecretRead records that the caller is reading the secrets of object. The record goes to the log of the
 // organization in c.at, or to each log in c.secretsOf if the response covers several. It returns Unavailable if the
 // record cannot be committed, and then the secrets must not be sent. The same applies to the Reauthenticate error for a
@@ -242,7 +245,7 @@ func (c *call) auditSecretRead(object string) error {
 	defer cancel()
 
 	rec := c.record(c.at, object)
-	rec.Message = "read secrets of " + trimOrganization(object)
+	rec.Message = verbReadSecrets + " " + trimOrganization(object)
 
 	// The records for many organizations may not fit in one commit, so they are written in batches.
 	var commits errgroup.Group

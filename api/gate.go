@@ -16,7 +16,9 @@ import (
 	"github.com/muster-hq/muster/core/change/gate"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/resolve"
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/document"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -142,7 +144,7 @@ func checkGates(c *call, tx *state.Tx, at scope) error {
 	noteClearance(c, req, verdict.Verdict)
 
 	// Record in the transaction's rollouts that they have passed the gates, and report an emergency.
-	return gate.Clear(tx, req, verdict.Verdict, describeWrite(c, at))
+	return gate.Clear(tx, req, verdict.Verdict, describeWrite(c, tx, at))
 }
 
 // approvalCounts reports whether a stored request has an approver who still has the permissions to approve it. A
@@ -263,7 +265,7 @@ func (at scope) mayInAll(envIDs []string, action model.Permission) bool {
 
 // describeWrite returns a short description of a change for approvers and notifications. It has none of the body's
 // values.
-func describeWrite(c *call, at scope) string {
+func describeWrite(c *call, tx *state.Tx, at scope) string {
 	what := c.summary
 	switch {
 	case c.gates.continued != nil:
@@ -279,7 +281,8 @@ func describeWrite(c *call, at scope) string {
 		return c.req.Method + " " + trimOrganization(strings.Join(c.segments, "/"))
 	}
 
-	if at.host != nil && !strings.HasSuffix(what, " of host "+at.host.Name+" of environment "+at.env.Name) {
+	// The title of an edit may already end with the host.
+	if at.host != nil && !strings.HasSuffix(what, revision.DescribeOwner(tx.Untracked(), lookup.OwnerOf(at.host))) {
 		return what + " on " + at.env.Name + "/" + at.host.Name
 	}
 
@@ -309,7 +312,7 @@ func newHeldError(c *call, tx *state.Tx, at scope, verdict access.Verdict, runAt
 	row := model.StoredRequestRow{
 		OrgID:       at.org.ID,
 		Actor:       c.caller.asActor(),
-		Description: describeWrite(c, at),
+		Description: describeWrite(c, tx, at),
 		At:          runAt,
 	}
 

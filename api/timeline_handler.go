@@ -35,8 +35,8 @@ type timeline struct {
 
 	causes  hostCauses
 	actions map[string]bool // IDs of the rollouts whose action has an entry of its own
-	// commands has the positions in entries of the commands that a rollout has run, by the rollout's ID.
-	commands map[string][]int
+	// commands has the entries of the commands that a rollout has run, by the rollout's ID.
+	commands map[string][]commandEntry
 }
 
 // showTimeline returns the most recent events in the history of a host, which may be deleted, oldest first. The query
@@ -63,7 +63,7 @@ func showTimeline(c *call, r state.Reader, at scope) (any, error) {
 		at:       at,
 		q:        q,
 		actions:  map[string]bool{},
-		commands: map[string][]int{},
+		commands: map[string][]commandEntry{},
 		causes:   currentCauses(r, at.host),
 	}
 
@@ -212,7 +212,8 @@ func (t *timeline) addRecord(rec *model.HistoryRecord) {
 	}
 
 	if t.add(rec.Started(), entry) && rec.Kind == model.HistoryCommand && rec.Step == "" {
-		t.commands[entry.Rollout] = append(t.commands[entry.Rollout], len(t.entries)-1)
+		command := commandEntry{index: len(t.entries) - 1, suffix: strings.TrimPrefix(entry.Message, rec.Message)}
+		t.commands[entry.Rollout] = append(t.commands[entry.Rollout], command)
 	}
 }
 
@@ -304,7 +305,7 @@ func (t *timeline) addAuditRecord(when time.Time, rec *model.AuditRecord) {
 		isSession := rec.Action == "host.ssh.show" || rec.Action == "host.terminal.show"
 		if endpoint.need == model.PermShell && !isSession {
 			// The audit log says "secrets" because a file or a console may show some, not because it did.
-			entry.Message = strings.Replace(entry.Message, "read secrets of ", "read ", 1)
+			entry.Message = strings.Replace(entry.Message, verbReadSecrets, "read", 1)
 			entry.Kind = spec.TimelineSession
 			t.add(when, entry)
 		}
@@ -346,12 +347,17 @@ func approvalOf(ro *model.RolloutRow, rec *model.AuditRecord) string {
 	return " (approved by " + rec.Approver + ")"
 }
 
+// commandEntry refers to the entry of a command in a timeline.
+type commandEntry struct {
+	index  int
+	suffix string // what follows the title in its message, such as the error
+}
+
 // addCommandLine replaces the title in the entries of a rollout's command with the message of its audit record, which
 // starts with that title and has the masked arguments.
 func (t *timeline) addCommandLine(rolloutID, message string) {
-	for _, i := range t.commands[rolloutID] {
-		_, failure, _ := strings.Cut(t.entries[i].Message, "; ")
-		t.entries[i].Message = message + details(failure)
+	for _, command := range t.commands[rolloutID] {
+		t.entries[command.index].Message = message + command.suffix
 	}
 }
 

@@ -99,7 +99,8 @@ func (c *Comparison) compareHotfix(h Hotfix, server *Tree) {
 	c.restrict(h.changedUnits(), base.differences)
 	c.result.HasWrites = len(c.differences) > 0
 	if slices.ContainsFunc(c.differences, func(d Difference) bool { return d.machine() != nil }) {
-		c.Refusal = model.Errorf(model.Invalid, "a hotfix cannot create or destroy machines: apply the site normally")
+		c.Refusal = model.Errorf(model.Invalid,
+			"a hotfix cannot create or destroy machines; nothing was done: apply the site normally")
 	}
 }
 

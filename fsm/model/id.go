@@ -31,37 +31,40 @@ const maxName = 255
 //
 // A name must work as a URL path segment (contract section 1.1). It also must not be able to pass for a different name,
 // so invisible characters, unusual spaces and text that is not in Unicode normal form C are rejected.
-func CheckName(kind, name string) error {
+func CheckName(kind, name string) error { return checkNameIn(kind+": name", name) }
+
+// checkNameIn implements CheckName. field starts the message, such as "setting: key".
+func checkNameIn(field, name string) error {
 	switch {
 	case name == "":
-		return Errorf(Invalid, "%s: name is missing: specify one", kind)
+		return Errorf(Invalid, "%s is missing: specify one", field)
 	case !utf8.ValidString(name):
-		return Errorf(Invalid, "%s: name is not valid UTF-8", kind)
+		return Errorf(Invalid, "%s is not valid UTF-8", field)
 	case len(name) > maxName:
-		return Errorf(Invalid, "%s: name has %d bytes: shorten it to %d", kind, len(name), maxName)
+		return Errorf(Invalid, "%s has %d bytes: shorten it to %d", field, len(name), maxName)
 	case name == "." || name == "..":
-		return Errorf(Invalid, "%s: name %q cannot be part of a URL: choose another", kind, name)
+		return Errorf(Invalid, "%s %q cannot be part of a URL: choose another", field, name)
 	case strings.ContainsAny(name, "/%"):
-		return Errorf(Invalid, "%s: name %q contains / or %%, which cannot be part of a URL: remove it", kind, name)
+		return Errorf(Invalid, "%s %q contains / or %%, which cannot be part of a URL: remove it", field, name)
 	case strings.TrimSpace(name) != name:
-		return Errorf(Invalid, "%s: name %q begins or ends with white space: remove it", kind, name)
+		return Errorf(Invalid, "%s %q begins or ends with white space: remove it", field, name)
 	case strings.IndexFunc(name, unicode.IsControl) >= 0:
-		return Errorf(Invalid, "%s: name %q contains a control character: remove it", kind, name)
+		return Errorf(Invalid, "%s %q contains a control character: remove it", field, name)
 	}
 
 	for _, r := range name {
 		switch {
 		case isInvisible(r):
-			return Errorf(Invalid, "%s: name %+q contains U+%04X, which is invisible: remove it", kind, name, r)
+			return Errorf(Invalid, "%s %+q contains U+%04X, which is invisible: remove it", field, name, r)
 		case r != ' ' && unicode.IsSpace(r):
-			return Errorf(Invalid, "%s: name %+q contains U+%04X, which looks like a space: write an ordinary space",
-				kind, name, r)
+			return Errorf(Invalid, "%s %+q contains U+%04X, which looks like a space: write an ordinary space",
+				field, name, r)
 		}
 	}
 
 	if !norm.NFC.IsNormalString(name) {
-		return Errorf(Invalid, "%s: name %+q is not in composed form (NFC), so it looks like %+q: write that",
-			kind, name, norm.NFC.String(name))
+		return Errorf(Invalid, "%s %+q is not in composed form (NFC), so it looks like %+q: write that",
+			field, name, norm.NFC.String(name))
 	}
 
 	return nil

@@ -93,11 +93,7 @@ func checkKey(kind, key string) error {
 		return Errorf(Invalid, "%s: key %q begins with _, which is reserved: choose another", kind, key)
 	}
 
-	if err := CheckName(kind, key); err != nil {
-		return Errorf(Invalid, "%s", strings.Replace(err.Error(), ": name ", ": key ", 1))
-	}
-
-	return nil
+	return checkNameIn(kind+": key", key)
 }
 
 // LinkTarget is a parsed link: a setting key and its owner. Levels below the owner are empty.

@@ -194,12 +194,12 @@ func (d Diff) Describe(r state.Reader, name state.RowName) string {
 
 	switch row := d.row(r, name).(type) {
 	case *model.SettingRow:
-		return "setting " + row.Name + describeOwner(after, row.Owner)
+		return "setting " + row.Name + DescribeOwner(after, row.Owner)
 	case *model.InstallationRow:
 		host := model.Owner{Level: model.LevelHost, OrgID: row.OrgID, ID: row.HostID}
-		return "application " + lookup.ApplicationName(after, row.AppID) + describeOwner(after, host)
+		return "application " + lookup.ApplicationName(after, row.AppID) + DescribeOwner(after, host)
 	case *model.HostRow:
-		return "labels" + describeOwner(after, lookup.OwnerOf(row))
+		return "labels" + DescribeOwner(after, lookup.OwnerOf(row))
 	case *model.HostgroupRow:
 		return "host group " + row.Name
 	case interface{ Base() *model.Object }:
@@ -209,8 +209,8 @@ func (d Diff) Describe(r state.Reader, name state.RowName) string {
 	return name.Table
 }
 
-// describeOwner turns the path organizations/O/environments/Prod/hosts/web1 into " of host web1 of environment Prod".
-func describeOwner(r state.Reader, owner model.Owner) (text string) {
+// DescribeOwner turns the path organizations/O/environments/Prod/hosts/web1 into " of host web1 of environment Prod".
+func DescribeOwner(r state.Reader, owner model.Owner) (text string) {
 	path := strings.Split(lookup.OwnerPath(r, owner), "/")
 	switch {
 	case path[0] != "":
@@ -297,5 +297,5 @@ func (d Diff) settingsTitle(r state.Reader, names []state.RowName) string {
 		title += fmt.Sprintf(" and %d more", more)
 	}
 
-	return title + describeOwner(r, first.Owner)
+	return title + DescribeOwner(r, first.Owner)
 }

@@ -121,8 +121,8 @@ func (c *Checkout) CheckIncludes(ctx context.Context, site string, last model.Si
 		remedy = "get those changes"
 	}
 
-	return model.Errorf(model.Conflict, "site %s was last applied (by %s, at %s) %s: %s; or review muster plan, and "+
-		"pass --base %s", site, last.Actor, last.Time, problem, remedy, last.ID)
+	return model.Errorf(model.Conflict, "site %s was last applied (by %s, at %s) %s; nothing was done: %s; "+
+		"or review muster plan, and pass --base %s", site, last.Actor, last.Time, problem, remedy, last.ID)
 }
 
 // hasCommit reports whether a commit is the checked-out one or one of its ancestors.

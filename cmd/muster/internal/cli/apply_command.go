@@ -195,7 +195,7 @@ func checkPlan(s *session, c *comparison) error {
 	}
 
 	switch {
-	case c.refusal != nil && strings.Contains(c.refusal.Error(), "nothing was done"):
+	case model.CodeOf(c.refusal) == model.Conflict: // these say themselves what became of the request
 		return c.refusal
 	case c.refusal != nil:
 		return fmt.Errorf("%w; nothing was done", c.refusal)
