@@ -157,6 +157,7 @@ func problem(err error, requestID string) spec.Problem {
 
 	var e *model.Error
 	if code != model.Internal && errors.As(err, &e) {
+		p.Line = e.Line
 		p.Kind = e.Kind
 		p.Subject = shorten(e.Subject)
 		p.Error = make([]string, len(e.Messages))

@@ -586,6 +586,7 @@ func decodeError(resp *http.Response, b []byte) error {
 
 	e.Messages = p.Error
 	e.Paths = p.Paths
+	e.Line = p.Line
 	e.Kind = p.Kind
 	e.Subject = p.Subject
 	e.Code = cmp.Or(p.Code, e.Code)

@@ -95,6 +95,8 @@ type Problem struct {
 	RequestID string     `json:"requestId"` // id of the request in the server's log
 	// Paths has the field that each message is about, such as files[1].when, or "" for a message about no single field.
 	Paths []string `json:"paths,omitempty"`
+	// Line is the line of the template or YAML that the first message is about, counted from 1.
+	Line int `json:"line,omitempty"`
 	// Kind singles out an error that a client can help with, where the code says too little.
 	Kind model.ErrorKind `json:"kind,omitempty" enum:"one_time_code,needs_approval,overridable,no_host,no_setting"`
 	// Subject is the revision that can be overridden, or the host or setting that was not found.

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/internal/sdnotify"
 )
 
-// progressFile is in the state directory. It has one line: a phase, a space, and a status for people. install.sh waits
-// for a phase and prints the status. The file stays when the agent stops.
+// progressFile is in the state directory. It has one line: a phase, a space, and a human-readable status. install.sh
+// waits for a phase and prints the status. The file stays when the agent stops.
 const progressFile = "progress"
 
 type phase string

@@ -165,20 +165,20 @@ func (a *Application) Locate(err error) error {
 
 	located := &model.Error{Code: model.Invalid}
 	for i, message := range invalid.Messages {
-		text := a.positionOf(invalid.PathOf(i), message) + ": " + AsWritten(a.node, message)
+		text := a.positionOf(invalid, i) + ": " + AsWritten(a.node, message)
 		located.Messages = append(located.Messages, strings.TrimPrefix(text, ": "))
 	}
 
 	return located
 }
 
-// positionOf returns the file and line that a message refers to, or only the file if the line is unknown.
-func (a *Application) positionOf(path, message string) string {
+// positionOf returns the file and line that err.Messages[i] refers to, or only the file if the line is unknown.
+func (a *Application) positionOf(err *model.Error, i int) string {
 	if a.node == nil {
 		return a.file
 	}
 
-	if found := Locate(a.node, path, message); found != a.node {
+	if found := Locate(a.node, err, i); found != a.node {
 		return found.At()
 	}
 

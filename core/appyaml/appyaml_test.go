@@ -255,12 +255,11 @@ func TestMistakesNameTheUsersLineAndTheRightKey(t *testing.T) {
 
 func TestTemplateErrorsPointIntoTheTemplate(t *testing.T) {
 	app := mustRead(t, "files:\n- path: /a\n  source: proxy.conf\n- path: /b\n  content: |\n    one\n    two\n")
-	for message, want := range map[string]string{
-		`files[0].content: file "a": template: line 1, column 8: x`: "proxy.conf:1: ",
-		`files[1].content: file "b": template: line 2, column 1: x`: "a.yaml:7: ",
+	for want, invalid := range map[string]*model.Error{
+		"proxy.conf:1: x": model.InvalidAt("files[0].content", "x").AtLine(1),
+		"a.yaml:7: x":     model.InvalidAt("files[1].content", "x").AtLine(2),
 	} {
-		path, _, _ := strings.Cut(message, ":")
-		if err := app.Locate(model.InvalidAt(path, "%s", message)); err.Error() != want+message {
+		if err := app.Locate(invalid); err.Error() != want {
 			t.Errorf("got %v, want it at %s", err, want)
 		}
 	}

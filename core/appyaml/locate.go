@@ -7,13 +7,16 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 )
 
-// Locate returns the position in the user's YAML of a validation message. app is the result of Expand, and path is the
-// message's entry in model.Error.Paths. Where the path is empty or names a whole resource, Locate guesses from the
-// names that the message mentions. If nothing matches, it returns app.
-func Locate(app *yamldoc.Node, path, message string) *yamldoc.Node {
+// Locate returns the position in the user's YAML of err.Messages[i]. app is the result of Expand. If the message's path
+// is empty or names a whole resource, Locate guesses from the names that the message mentions. If nothing matches, it
+// returns app.
+func Locate(app *yamldoc.Node, err *model.Error, i int) *yamldoc.Node {
+	path := err.PathOf(i)
+	message := err.Messages[i]
 	item, field, _ := strings.Cut(path, ".")
 	resource := app.Follow(item)
 	if resource == app {
@@ -26,14 +29,11 @@ func Locate(app *yamldoc.Node, path, message string) *yamldoc.Node {
 	}
 
 	// An error in a file's template has a line number that counts from the start of the content.
-	content := resource.Get("content")
-	inner := regexp.MustCompile(`template: .*?line (\d+)`).FindStringSubmatch(message)
-	if content == nil || inner == nil {
-		return found
+	if content := resource.Get("content"); content != nil && i == 0 && err.Line > 0 {
+		return content.AtLine(err.Line)
 	}
 
-	line, _ := strconv.Atoi(inner[1]) // it has only digits
-	return content.AtLine(line)
+	return found
 }
 
 // MentionedField returns the first field or attribute of a resource that a message mentions outside of quotes, or

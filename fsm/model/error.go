@@ -60,6 +60,8 @@ type Error struct {
 	// Paths has the field of a document that each message is about, such as "files[1].when", or "" for a message about
 	// no single field. It may be nil.
 	Paths []string
+	// Line is the line of the template or YAML that the first message is about, counted from 1, or 0 if it is unknown.
+	Line int
 	// RetryAfter is how long a client should wait after Unavailable; 0: unknown.
 	RetryAfter time.Duration
 
@@ -74,6 +76,12 @@ func (e *Error) PathOf(i int) string {
 	}
 
 	return e.Paths[i]
+}
+
+// AtLine sets the error's line, and returns the error.
+func (e *Error) AtLine(line int) *Error {
+	e.Line = line
+	return e
 }
 
 // WithKind sets the error's kind and subject, and returns the error.

@@ -18,10 +18,10 @@ func (p *Package) Ref() ResourceRef {
 // Apply implements Resource. It returns the task's title and the desired attributes for installing, upgrading or
 // removing the package. Options that only matter for installation are omitted if the package must be absent.
 func (p *Package) Apply() (string, map[string]any) {
-	title := "Install package " + p.Name
+	verb := "Install"
 	want := ensured(&p.Package)
 	if p.Absent() {
-		title = "Remove package " + p.Name
+		verb = "Remove"
 
 		// These are not an error, because ensure may come from a template.
 		delete(want, "recommends")
@@ -29,14 +29,15 @@ func (p *Package) Apply() (string, map[string]any) {
 	}
 
 	if p.Latest() {
-		title = "Install or upgrade package " + p.Name
+		verb = "Install or upgrade"
 	}
 
+	noun := "package"
 	if _, _, ok := pkgname.Stream(p.Name); ok {
-		title = strings.Replace(title, " package ", " module stream ", 1)
+		noun = "module stream"
 	}
 
-	return title, want
+	return verb + " " + noun + " " + p.Name, want
 }
 
 // validate reports invalid names, versions and repositories to c, as well as fields that contradict Ensure.

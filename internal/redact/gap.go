@@ -15,8 +15,8 @@ func GapLine(n int) string { return fmt.Sprintf("[%d bytes left out]\n", n) }
 // The line breaks are optional, because they are escaped in JSON.
 var gapLine = pattern.Lazy(`\n?\[\d+ bytes left out\]\n?`)
 
-// Gaps returns the start and end offsets of the first limit lines from GapLine in a text, or in its JSON encoding. A
-// gap includes the line break before it.
+// Gaps returns the start and end offsets of the first limit lines from GapLine in text, which may be JSON. A gap
+// includes the line break before it.
 func Gaps(text string, limit int) [][]int { return gapLine().FindAllStringIndex(text, limit) }
 
 // HasGap reports whether a part of a text was replaced with a GapLine.

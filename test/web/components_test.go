@@ -36,6 +36,7 @@ func TestComponentsAndTheirFunctions(t *testing.T) {
 		{`fromYAML(toYAML(parseExact('[3.10,"3.10","0644","true",9007199254740993,null]'))).value`,
 			`[3.10,"3.10","0644","true",9007199254740993,null]`},
 		{`/line 2/.test(fromYAML("a: 1\na: 2").error)`, `true`},
+		{`fromYAML("a: 1\na: 2").line`, `2`},
 		{`"error" in fromYAML("&a [*a]")`, `true`},
 		{`merge("x\nb", "a\nb", "y\nb")`, `null`},
 		{`merge({a: 2, b: 1}, {a: 1, b: 1}, {a: 1, b: 3})`, `{"a":2,"b":3}`},

@@ -40,11 +40,17 @@ export const writes = signal(0);
 
 /** ApiError is a refused request. Its status is 0 if no answer came. */
 export class ApiError extends Error {
-  constructor(status, messages, headers = new Headers(), { code = "", paths = [], kind = "", subject = "" } = {}) {
+  constructor(
+    status,
+    messages,
+    headers = new Headers(),
+    { code = "", paths = [], line = 0, kind = "", subject = "" } = {},
+  ) {
     super(messages.join("; "));
     this.status = status;
     this.messages = messages;
     this.paths = paths;
+    this.line = line;
     this.code = code;
     this.kind = kind;
     this.subject = subject;

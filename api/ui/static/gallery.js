@@ -106,6 +106,7 @@ const sections = {
       path="nginx.conf"
       value=${"# A comment\nlisten ${port};\nroot ${missing};"}
       error="line 3: it is missing"
+      line=${3}
     />
     <${Conflict} edit=${{ base: "a\nb\nc", value: "yours\nb\nc", theirs: "a\nb\ntheirs", resolve: notify }} />
   `,

@@ -17,7 +17,7 @@ const customTags = (tags) => [exactNumber, ...tags.filter(({ tag }) => !/:(int|f
 export const toYAML = (value) => stringify(value, { customTags, lineWidth: 0, compat: "core" });
 
 /**
- * Returns {value}, or {error} with the line of the first fault.
+ * Returns {value}, or {error, line} for the first fault.
  * @param {string} text
  */
 export function fromYAML(text) {
@@ -26,6 +26,6 @@ export function fromYAML(text) {
     JSON.stringify(value); // throws if an alias contains itself
     return { value };
   } catch (error) {
-    return { error: error.message.split("\n")[0].replace(/:$/, "") };
+    return { error: error.message.split("\n")[0].replace(/:$/, ""), line: error.linePos?.[0].line };
   }
 }

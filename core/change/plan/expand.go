@@ -218,7 +218,7 @@ func CheckApplication(r state.Reader, app *model.ApplicationRow) error {
 
 		if err := CheckTemplate(r, app.OrgID, f, []byte(*f.Content)); err != nil {
 			path := model.ItemPath("files", i) + ".content"
-			return model.InvalidAt(path, "%s: %v", path, err)
+			return model.InvalidAt(path, "%s: %v", path, err).AtLine(TemplateLine(err))
 		}
 	}
 

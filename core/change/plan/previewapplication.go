@@ -56,7 +56,7 @@ func PreviewApplication(
 		file := &doc.Files[i]
 		if err := renderer.inlineContent(expanded, file); err != nil {
 			return doc, model.InvalidAt(declaredFilePath(&app.Document, file)+".content",
-				"application %s: file %s on %s: %v", app.Name, file.Name, host.Name, err)
+				"application %s: file %s on %s: %v", app.Name, file.Name, host.Name, err).AtLine(TemplateLine(err))
 		}
 
 		size += len(*cmp.Or(file.Content, new(string)))

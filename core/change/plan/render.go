@@ -376,10 +376,23 @@ func CheckTemplate(r state.Reader, orgID string, f *model.File, content []byte) 
 	}
 
 	if err := parseContent(r, orgID, f, content).err; err != nil {
-		return model.Errorf(model.Invalid, "file %q: template: %v", f.Name, err)
+		return model.Errorf(model.Invalid, "file %q: template: %v", f.Name, err).AtLine(TemplateLine(err))
 	}
 
 	return nil
+}
+
+// TemplateLine returns the line of the template that an error from parsing, rendering or CheckTemplate is about, or 0.
+func TemplateLine(err error) int {
+	if failure, ok := errors.AsType[*freemarker.Error](err); ok {
+		return failure.Line
+	}
+
+	if invalid, ok := errors.AsType[*model.Error](err); ok {
+		return invalid.Line
+	}
+
+	return 0
 }
 
 // checkEncoding is called for content that is not UTF-8 text, and would therefore be copied to hosts without rendering.

@@ -73,7 +73,7 @@ func CheckTemplates(app *model.Application, contents map[string][]byte) error {
 		if f := &app.Files[i]; f.Content == nil {
 			if err := plan.CheckTemplate(rows, "", f, contents[f.Name]); err != nil {
 				path := model.ItemPath("files", i)
-				return model.InvalidAt(path, "%s: %v", path, err)
+				return model.InvalidAt(path, "%s: %v", path, err).AtLine(plan.TemplateLine(err))
 			}
 		}
 	}

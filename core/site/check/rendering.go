@@ -226,7 +226,8 @@ func (in *installation) failuresOf(result plan.Inspection) []failure {
 		case e.Place != "":
 			all = append(all, app.failureIn(app.Node.Follow(e.Place), failedField(e), e.Part, e.Err))
 		default:
-			at := appyaml.Locate(app.Node, e.Path, instanceKey.ReplaceAllString(e.Error(), `"`))
+			message := instanceKey.ReplaceAllString(e.Error(), `"`)
+			at := appyaml.Locate(app.Node, model.InvalidAt(e.Path, "%s", message), 0)
 			all = append(all, failure{err: e, at: at, templates: app.templates})
 		}
 	}

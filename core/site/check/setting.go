@@ -98,12 +98,11 @@ func (c *checker) checkApplication(app *application) {
 	}
 
 	if err := CheckTemplates(doc, app.contents()); err != nil {
-		path := ""
+		at := app.Node
 		if invalid, ok := errors.AsType[*model.Error](err); ok {
-			path = invalid.PathOf(0)
+			at = appyaml.Locate(app.Node, invalid, 0)
 		}
 
-		at := appyaml.Locate(app.Node, path, err.Error())
 		c.fail(at, "%s: %s", app.Title(), appyaml.AsWritten(app.Node, err.Error()))
 	}
 }

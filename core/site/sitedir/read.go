@@ -217,18 +217,18 @@ func (r *siteReader) reportStrays() {
 
 // addError adds the messages of an error about the object that n describes.
 func (r *siteReader) addError(n *yamldoc.Node, title string, err error) {
-	r.addLocatedError(n, title, err, func(n *yamldoc.Node, _, message string) *yamldoc.Node {
-		return n.Locate(message)
+	r.addLocatedError(n, title, err, func(n *yamldoc.Node, invalid *model.Error, i int) *yamldoc.Node {
+		return n.Locate(invalid.Messages[i])
 	})
 }
 
 // addLocatedError is like addError, and calls find for the position of each message.
 func (r *siteReader) addLocatedError(
-	n *yamldoc.Node, title string, err error, find func(n *yamldoc.Node, path, message string) *yamldoc.Node,
+	n *yamldoc.Node, title string, err error, find func(n *yamldoc.Node, invalid *model.Error, i int) *yamldoc.Node,
 ) {
 	if invalid, ok := errors.AsType[*model.Error](err); ok {
 		for i, message := range invalid.Messages {
-			r.Add(find(n, invalid.PathOf(i), message), "%s: %s", title, appyaml.AsWritten(n, message))
+			r.Add(find(n, invalid, i), "%s: %s", title, appyaml.AsWritten(n, message))
 		}
 	} else if err != nil {
 		r.Add(n, "%s: %v", title, err)

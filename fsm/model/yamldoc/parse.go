@@ -46,6 +46,7 @@ type Mistakes struct {
 	CheckTag func(n *Node, s *Shape, place string)
 
 	messages []string
+	line     int // of the first message
 	count    int
 	nodes    int  // read so far
 	isFull   bool // a limit was exceeded, so nothing more is read
@@ -54,6 +55,10 @@ type Mistakes struct {
 // Add records a mistake at the position of n.
 func (m *Mistakes) Add(n *Node, format string, args ...any) {
 	m.count++
+	if m.messages == nil {
+		m.line = max(n.Line, 1)
+	}
+
 	if m.hasEnough() {
 		return
 	}
@@ -74,7 +79,7 @@ func (m *Mistakes) Err() error {
 		return nil
 	}
 
-	return &model.Error{Code: model.Invalid, Messages: m.messages}
+	return &model.Error{Code: model.Invalid, Messages: m.messages, Line: m.line}
 }
 
 // Parse returns the document of a file. After a syntax error it is null.

@@ -53,15 +53,15 @@ function typeOver(event, view) {
   return true;
 }
 
-function diagnostics(doc, error, number = Number(error?.match(/line (\d+)/)?.[1])) {
-  if (!number) return [];
+function diagnostics(doc, error, number) {
+  if (!error || !number) return [];
   const { from, to } = doc.line(Math.min(number, doc.lines));
   return [{ from, to, severity: "error", message: error }];
 }
 
 /**
- * Edits a string; without `onChange` it only shows it. An `error` that names a line marks that line, unless `line`
- * gives another or 0. With `original` it marks the differences from that text.
+ * Edits a string; without `onChange` it only shows it. An `error` marks its `line`.
+ * With `original` it marks the differences from that text.
  * CodeMirror runs in a shadow root, because only there it needs no style element, which the policy forbids.
  * @param {{
  *   value: string,

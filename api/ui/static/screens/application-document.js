@@ -52,11 +52,11 @@ function faultOf(edited, name) {
  * Returns the line of the text that an error's first message is about, or 0. A line of a content counts from its
  * beginning.
  */
-function errorLine({ messages: [message], paths: [path] }, text, lines) {
+function errorLine({ line: lineInContent, paths: [path] }, text, lines) {
   const place = path?.match(/\w+/g) ?? [];
   const line = [3, 2, 1].map((length) => lines[place.slice(0, length).join(".")]).find(Boolean) ?? 0;
   const isInBlock = place.at(-1) === "content" && /:\s*\|/.test(text.split("\n")[line - 1] ?? "");
-  return line + (isInBlock ? Number(message.match(/line (\d+)/)?.[1] ?? 0) : 0);
+  return line + (isInBlock ? lineInContent : 0);
 }
 
 /** Reports whether a text may hold a secret: a password, or a change of the parameters. */
@@ -103,9 +103,7 @@ function Document({ definition, source, stored }) {
   };
   const error = (refusal.text === edit.value && refusal.error) || (preview.current && preview.error);
   const refused = error?.messages?.[0];
-  const faultLine = Number(expansion.error?.messages?.[0]?.match(/^line (\d+)/i)?.[1] ?? 0);
-  const line =
-    refused && edited && !fault ? errorLine(error, edit.value, expansion.data.lines) : faultLine || undefined;
+  const line = refused && edited && !fault ? errorLine(error, edit.value, expansion.data.lines) : expansion.error?.line;
   const repeated = refusal.text === edit.value && refusal.error?.status === 400; // the plan says it
   const request =
     fault || !expansion.current ? null : { method: "PUT", path, query: { parts: true }, headers: STRICT, body: edited };

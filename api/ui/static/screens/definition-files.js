@@ -203,6 +203,7 @@ function File({ definition, file }) {
               value=${text}
               onChange=${writable && edit.set}
               error=${preview.error?.message}
+              line=${preview.error?.line}
             />
           `
         }

@@ -64,6 +64,7 @@ export default function DefinitionYAML({ org, kind, name, path, doc, source, wri
           value=${edit.value}
           onChange=${writable && edit.set}
           error=${error}
+          line=${parsed.line}
         />
       </div>
       <${ErrorMessage} error=${edit.dirty && !edit.conflict && error} />

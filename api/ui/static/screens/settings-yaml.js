@@ -60,6 +60,7 @@ export default function SettingsYAML({ level, onClose }) {
                 value=${edit.value}
                 onChange=${edit.set}
                 error=${error}
+                line=${parsed.line}
               />
             `
           }
