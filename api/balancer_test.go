@@ -55,7 +55,10 @@ func outline(a answer) string {
 	})
 
 	var problem spec.Problem
-	_ = json.Unmarshal([]byte(a.body), &problem) // any other body has no code
+	if a.status >= http.StatusBadRequest {
+		_ = json.Unmarshal([]byte(a.body), &problem) // a proxy's error page has no code
+	}
+
 	return fmt.Sprintf("status %d, code %q, type %q, fields %v, has a body: %t",
 		a.status, problem.Code, a.header.Get("Content-Type"), fields, a.body != "")
 }
