@@ -3,6 +3,7 @@ package production
 import (
 	"context"
 	"crypto/tls"
+	"fmt"
 	"io"
 	"log"
 	"net"
@@ -96,9 +97,24 @@ func StartBalancer(t testing.TB, proxy Proxy) *Balancer {
 
 func (b *Balancer) address() string { return net.JoinHostPort(b.Host.Address, "443") }
 
+// haproxyCommand uses the variables from the install guide. The nodes' names are only in /etc/hosts, and no name
+// server responds.
 func (b *Balancer) haproxyCommand(t testing.TB) []string {
+	t.Helper()
+	var hosts strings.Builder
+	for i, host := range b.NodeHosts {
+		fmt.Fprintf(&hosts, "%s n%d.example.com\n", host.Address, i+1)
+	}
+
+	dir := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(dir, "hosts"), []byte(hosts.String()), 0o644))
+	must(t, os.WriteFile(filepath.Join(dir, "resolv.conf"), []byte("nameserver 127.0.0.1\n"), 0o644))
+
+	// These mounts are private, because ip netns exec has created a mount namespace.
+	const script = `mount --bind "$0/hosts" /etc/hosts && mount --bind "$0/resolv.conf" /etc/resolv.conf && exec "$@"`
 	return []string{
-		"env", "NODE1=" + b.NodeHosts[0].Address, "NODE2=" + b.NodeHosts[1].Address, "NODE3=" + b.NodeHosts[2].Address,
+		"sh", "-c", script, dir,
+		"env", "NODE1=n1.example.com", "NODE2=n2.example.com", "NODE3=n3.example.com",
 		"NODE_CA=" + b.CertificateFile, "CERTIFICATE=" + b.CertificateFile,
 		"haproxy", "-db", "-f", repositoryFile(t, "deploy/haproxy/haproxy.cfg"),
 	}
