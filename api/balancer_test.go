@@ -7,11 +7,14 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 
+	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/test/lab/production"
@@ -41,6 +44,11 @@ func startBalancer(t *testing.T) *balancer {
 	return b
 }
 
+// trust lists the load balancer in a site's trusted proxies.
+func (b *balancer) trust(c *api.Config) {
+	c.Login.Proxies = auth.Proxies{netip.MustParsePrefix(b.Host.Address + "/32")}
+}
+
 // serve makes a site send its requests through the load balancer from now on.
 func (b *balancer) serve(s *site) {
 	b.handler.Store(&s.server.Config.Handler)
@@ -63,8 +71,8 @@ func outline(a answer) string {
 		a.status, problem.Code, a.header.Get("Content-Type"), fields, a.body != "")
 }
 
-// The requests are well formed, and carry no idempotency key, like those of ComodIT's client. Some are refused on both
-// paths, because of the state of their object. The routes that need a cluster are tested in test/lab/production.
+// The requests are well formed, and carry no idempotency key, as with ComodIT's client. Some are refused on both paths,
+// because of the state of their object. The routes that need a cluster are tested in test/lab/production.
 func TestEveryRouteAnswersThroughHAProxyAsItDoesDirectly(t *testing.T) {
 	t.Parallel()
 	b := startBalancer(t)
@@ -84,8 +92,8 @@ func TestEveryRouteAnswersThroughHAProxyAsItDoesDirectly(t *testing.T) {
 	_, writes := siteForEveryWrite(t)
 	for i, r := range writes {
 		t.Run(r.Name, func(t *testing.T) {
-			direct, directRoutes := siteForEveryWrite(t)
-			proxied, proxiedRoutes := siteForEveryWrite(t)
+			direct, directRoutes := siteForEveryWrite(t, b.trust)
+			proxied, proxiedRoutes := siteForEveryWrite(t, b.trust)
 			b.serve(proxied)
 			compare(t, r, direct.tryWith(directRoutes[i], ""), proxied.tryWith(proxiedRoutes[i], ""))
 		})

@@ -125,9 +125,14 @@ func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest)
 			"autoAccept: RabbitMQ does not report the addresses of machines: accept them by hand, or use an enrollment token")
 	}
 
-	if len(c.srv.cfg.Login.Proxies) > 0 {
+	switch {
+	case len(c.srv.cfg.Login.Proxies) > 0:
 		c.addWarnings([]string{"machines that connect through this server's load balancer are never accepted " +
 			"automatically, because it hides their addresses: accept them by hand, or use an enrollment token"})
+	case c.req.Header.Get("X-Forwarded-For") != "":
+		// The header shows that there is a proxy which the hub can't recognize.
+		return nil, model.Errorf(model.Conflict, "autoAccept: this server is behind a proxy that is not in its "+
+			"trusted-proxies, so a rule could accept everyone behind that proxy: ask the operator to set trusted-proxies")
 	}
 
 	return discoveryDoc(c, tx, at), nil

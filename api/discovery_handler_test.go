@@ -171,6 +171,17 @@ func TestRulesOfDiscoveryAreNetworks(t *testing.T) {
 	})
 }
 
+func TestRuleOfDiscoveryIsRefusedBehindAProxyThatIsNotTrusted(t *testing.T) {
+	t.Parallel()
+	s := newDiscoverySite(t)
+	a := s.raw("PUT", devDiscovery, `{"autoAccept": ["10.0.0.0/8"]}`, "X-Forwarded-For", "192.0.2.1")
+	if a.status != 409 || !strings.Contains(a.body, "trusted-proxies") {
+		t.Errorf("%d %s", a.status, a.body)
+	}
+
+	s.play([]exchange{{"GET", devDiscovery, "", 200, `"autoAccept":[]`}})
+}
+
 func TestDiscoveryKeepsItsNameAfterRenameAndEndsWithItsEnvironment(t *testing.T) {
 	t.Parallel()
 	newDiscoverySite(t).play([]exchange{

@@ -144,8 +144,8 @@ func discoveryCommand() command {
 
 While discovery is on, this command prints an install command to run on each machine. The install
 command contains no secret, so you can put it in an image. Each machine then waits in muster agent
-list until someone accepts it, unless it matches --auto-accept. A machine that connects through a
-load balancer never matches, because its address is unknown.`,
+list until someone accepts it, unless it matches --auto-accept. A machine that connects through one
+of the nodes' trusted-proxies never matches, because its address is unknown.`,
 		example: "  muster agent discovery on --env Prod\n" +
 			"  muster agent discovery --env Prod --auto-accept 10.1.0.0/16\n" +
 			"  muster agent discovery off --env Prod",
