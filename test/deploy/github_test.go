@@ -261,7 +261,7 @@ func (r *actionsRig) runJob(job actionsJob, event string) error {
 		"${{ github.event.number }}", fmt.Sprint(r.pullRequests),
 		"${{ inputs.revision }}", r.revision,
 		"${{ secrets.MUSTER_PLAN_KEY }}", r.planKey,
-		"https://muster.example.org:8000", r.site.Nodes[0].API(),
+		"https://muster.example.org", r.site.Nodes[0].API(),
 	}
 
 	// Only the main branch may use this environment.

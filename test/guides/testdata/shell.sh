@@ -51,7 +51,7 @@ start_cluster() {
 	start_dev --data "$TEST_DIR/server" "${packages[@]}" "$@" >/dev/null
 	BUS=$(sed -n 's/.*"bus": "\(.*\)".*/\1/p' "$TEST_DIR/server/dev.json")
 	ADMIN_PASSWORD_FILE=$TEST_DIR/server/n1/admin-password
-	shown_as "http://$TEST_ADDRESS" https://muster.example.com:8000
+	shown_as "http://$TEST_ADDRESS" https://muster.example.com
 	{
 		muster login --server "http://$TEST_ADDRESS" --user admin --password-file "$ADMIN_PASSWORD_FILE"
 		muster org create acme

@@ -18,7 +18,7 @@ jobs:
     runs-on: self-hosted
     permissions: {contents: read, pull-requests: write}
     env:
-      MUSTER_SERVER: https://muster.example.org:8000
+      MUSTER_SERVER: https://muster.example.org
     steps:
       - uses: actions/checkout@v4
         with: {fetch-depth: 0} # muster looks for the last applied commit
@@ -39,7 +39,7 @@ jobs:
     environment: production # holds MUSTER_APPLY_KEY; allow only the main branch to use it
     permissions: {contents: read, pull-requests: read}
     env:
-      MUSTER_SERVER: https://muster.example.org:8000
+      MUSTER_SERVER: https://muster.example.org
     steps:
       - uses: actions/checkout@v4
         with: {fetch-depth: 0}
