@@ -63,7 +63,7 @@ func (r *rig) discover(name, trust string) *candidate {
 				Name:     "acme/prod",
 				Trust:    trust,
 				Interval: 200 * time.Millisecond,
-				Waiting:  func(status string) { c.status.Store(status) },
+				Waiting:  func(status string, _ bool) { c.status.Store(status) },
 			})
 	})
 

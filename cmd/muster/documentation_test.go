@@ -83,6 +83,10 @@ func TestDocumentationIsChecked(t *testing.T) {
 			if b.File != "/etc/rabbitmq/rabbitmq.conf" { // test/e2e TestPrintedRabbitMQConfigurationStarts
 				t.Errorf("%s: no test starts this configuration", b)
 			}
+		case "nginx":
+			if b.Page != "docs/guides/install-cluster.md" { // test/lab/production
+				t.Errorf("%s: no test starts this configuration", b)
+			}
 		default:
 			t.Errorf("%s: no test checks blocks of the kind %q", b, b.Kind)
 		}

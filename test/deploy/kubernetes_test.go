@@ -85,7 +85,7 @@ func (s *kubeSite) applySite() {
 // scrapeLikeServiceMonitor does what Prometheus would do with the chart's ServiceMonitor. It must find each node once,
 // under the job name that the alerts expect.
 func (s *kubeSite) scrapeLikeServiceMonitor() {
-	s.sh(`helm -n muster template muster deploy/helm/muster -f values.yaml --set serviceMonitor.enabled=true \
+	s.sh(`helm -n muster template muster -f values.yaml deploy/helm/muster --set serviceMonitor.enabled=true \
 			-s templates/servicemonitor.yaml | kubectl label --local -f - rendered=yes -o json >monitor.json
 		selector=$(jq -r '.spec.selector.matchLabels | to_entries | map("\(.key)=\(.value)") | join(",")' monitor.json)
 
@@ -95,11 +95,11 @@ func (s *kubeSite) scrapeLikeServiceMonitor() {
 			.endpoints[] | "\($job) \(.targetRef.name) \(.addresses[0]):\($port)"' | sort >targets`)
 
 	got := s.sh(`while read -r job pod address; do
-		echo "$job" "$pod" "$(curl -fsS "http://$address/metrics" | grep ^muster_cluster_has_leader)"
+		echo "$job:$pod" "$(curl -fsS "http://$address/metrics" | grep ^muster_cluster_has_leader)"
 	done <targets`)
 	var want []string
 	for i := range 3 {
-		want = append(want, fmt.Sprintf("muster muster-%d muster_cluster_has_leader 1", i))
+		want = append(want, fmt.Sprintf("muster:muster-%d muster_cluster_has_leader 1", i))
 	}
 
 	if got != strings.Join(want, "\n") {
