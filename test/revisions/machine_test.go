@@ -42,6 +42,7 @@ type machine struct {
 	packages map[string]bool
 	commands map[string]string // attributes by resource
 	due      map[string]bool   // handlers that were notified and have not succeeded yet
+	drifted  map[string]bool   // paths of the files whose last alert has reported drift
 	// handled has, by application, its file at the time when its _install handler or the handler on-v last succeeded. An
 	// application has no entry until the former has.
 	handled    map[string]string
@@ -69,6 +70,7 @@ func (m *machine) clone() *machine {
 	copied.commands = maps.Clone(m.commands)
 	copied.handled = maps.Clone(m.handled)
 	copied.due = maps.Clone(m.due)
+	copied.drifted = maps.Clone(m.drifted)
 	copied.migratedIn = maps.Clone(m.migratedIn)
 	copied.events = nil
 	return &copied
@@ -94,6 +96,7 @@ func (c *cluster) enrollWithFacts(env, name string, labels model.Labels, facts o
 	c.t.Helper()
 	m := &machine{name: name, env: env, files: map[string]string{}, packages: map[string]bool{}, due: map[string]bool{}}
 	m.commands = map[string]string{}
+	m.drifted = map[string]bool{}
 	m.handled = map[string]string{}
 	m.migratedIn = map[int]bool{}
 	envID := get[struct{ UUID string }](c, org+"/environments/"+env).UUID
@@ -155,6 +158,7 @@ func (c *cluster) tamper(m *machine, app, content string) {
 
 func (c *cluster) alert(m *machine, app string, isCompliant bool) {
 	m.alerts++
+	m.drifted[fileOf(app)] = !isCompliant
 	observation := agents.Observation{
 		Origin:    model.Origin{Application: app, Type: "files", Name: "conf"},
 		Type:      "files",
@@ -226,6 +230,13 @@ func (c *cluster) work(m *machine) {
 	outcomes := m.run(steps)
 	for _, event := range m.events[before:] {
 		c.timeline = append(c.timeline, m.name+": "+event)
+	}
+
+	// Like the real agent, report the drift that the order has ended before the result, which is judged by it.
+	for i, s := range steps {
+		if m.drifted[s.Resource] && s.Verb == "apply" && !s.isObserved && outcomes[i].OK {
+			c.alert(m, s.Origin.Application, true)
+		}
 	}
 
 	c.update(func(tx *state.Tx) error { return agents.RecordResult(tx, m.name, id, outcomes) })

@@ -214,6 +214,21 @@ func TestApplyWithdrawsACanceledRevision(t *testing.T) {
 	s.expectRepairs(apply())
 }
 
+func TestRetryRestoresTheDriftThatHasFailedACanary(t *testing.T) {
+	s := newShop(t)
+	id := s.start(apply(set(prod, "v", "v2")).with("canary=p1"))
+	s.lead()
+	s.work(s.p1)
+	s.tamper(s.p1, "web", "edited")
+	s.settle()
+	s.expectState(id, model.RolloutStopped)
+
+	s.do(control(id, "retry"))
+	s.expectState(id, model.RolloutSucceeded)
+	s.expectFile("web", "T1 v2 w1", s.p1, s.p2, s.p3)
+	s.expectStatus(s.p1, model.InSync)
+}
+
 func TestApplyLeavesDeliberateDriftAlone(t *testing.T) {
 	const p1 = prod + "/hosts/p1"
 	for reason, exception := range map[string]request{
