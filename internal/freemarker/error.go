@@ -41,6 +41,7 @@ type Error struct {
 	Phase    Phase
 	Kind     Kind
 	Message  string
+	Hint     string // what to do if the text was not meant as a template, or ""
 	Variable string // for Missing, the source of the variable, field or index that has no value; otherwise ""
 	// Token is the misplaced word or operator of a Syntax error, an unknown built-in such as "?upper", or an unknown
 	// directive such as "#for". It is "" for other errors.
@@ -51,10 +52,19 @@ type Error struct {
 // Error returns `line N, column N: message`, or only the message if the position is unknown.
 func (e *Error) Error() string {
 	if e.Line == 0 {
+		return e.Text()
+	}
+
+	return fmt.Sprintf("line %d, column %d: %s", e.Line, e.Column, e.Text())
+}
+
+// Text returns the message with its hint.
+func (e *Error) Text() string {
+	if e.Hint == "" {
 		return e.Message
 	}
 
-	return fmt.Sprintf("line %d, column %d: %s", e.Line, e.Column, e.Message)
+	return e.Message + "; " + e.Hint
 }
 
 // Unwrap returns the cause.

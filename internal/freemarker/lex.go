@@ -265,7 +265,8 @@ func (l *lexer) tag(rest string) *piece {
 	known, supported := directiveKnown(p.name)
 	switch {
 	case !known:
-		bad := l.bad(l.pos+1, Syntax, "unknown directive #%s; text that looks like a tag must stand in <#noparse>", p.name)
+		bad := l.bad(l.pos+1, Syntax, "unknown directive #%s", p.name)
+		bad.tokens[0].err.Hint = "text that looks like a tag must stand in <#noparse>"
 		bad.tokens[0].err.Token = "#" + p.name
 		return bad
 	case !supported:

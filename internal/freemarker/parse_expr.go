@@ -32,7 +32,7 @@ func (e *exprParser) failAtToken(at int, token, format string, args ...any) {
 	err := e.p.src.errorAt(at, ParsePhase, Syntax, format, args...)
 	err.Token = token
 	if e.shell {
-		err.Message += "; if this is a shell's ${...}, put it in <#noparse> or give the template other delimiters"
+		err.Hint = "if this is a shell's ${...}, put it in <#noparse> or give the template other delimiters"
 	}
 
 	panic(err)
@@ -45,7 +45,7 @@ func (e *exprParser) unexpected(want string) {
 	case t.kind == tokError:
 		err := *t.err
 		if e.shell {
-			err.Message += "; if this is a shell's ${...}, put it in <#noparse> or give the template other delimiters"
+			err.Hint = "if this is a shell's ${...}, put it in <#noparse> or give the template other delimiters"
 		}
 
 		panic(&err)

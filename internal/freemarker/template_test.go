@@ -77,7 +77,7 @@ func TestErrorsNameTheConstruct(t *testing.T) {
 
 	for _, c := range cases {
 		e := failure(t, c.src, c.data)
-		if !strings.Contains(e.Message, c.want) || e.Kind != c.kind || e.Phase != c.phase || e.Line != c.line {
+		if !strings.Contains(e.Text(), c.want) || e.Kind != c.kind || e.Phase != c.phase || e.Line != c.line {
 			t.Errorf("%q: got %s, %s: %v; want %s, %s, line %d: %s", c.src, e.Phase, e.Kind, e, c.phase, c.kind, c.line, c.want)
 		}
 	}

@@ -98,9 +98,8 @@ var jinjaNegation = regexp.MustCompile(`(\$\{|<#(else)?if |\()\s*not\s`)
 
 // explainSyntaxError returns the message of a syntax error in a line, with advice if the cause is a habit from Jinja.
 func explainSyntaxError(failure *freemarker.Error, line string) string {
-	problem, _, _ := strings.Cut(failure.Message, "; ") // the rest assumes that the text is not meant as a template
 	if builtin, ok := strings.CutPrefix(failure.Token, "?"); ok && builtin != "" && builtin != "?" {
-		return problem + builtinAdvice(builtin)
+		return failure.Message + builtinAdvice(builtin)
 	}
 
 	replacements := map[string]string{
@@ -112,15 +111,15 @@ func explainSyntaxError(failure *freemarker.Error, line string) string {
 	word := failure.Token
 	switch {
 	case word == "~" && !strings.Contains(line, " ~ "):
-		return failure.Message
+		return failure.Text()
 	case replacements[word] != "":
 	case jinjaNegation.MatchString(line):
 		word = "not"
 	default:
-		return failure.Message
+		return failure.Text()
 	}
 
-	return problem + ": instead of " + strings.TrimPrefix(word, "#") + ", write " + replacements[word]
+	return failure.Message + ": instead of " + strings.TrimPrefix(word, "#") + ", write " + replacements[word]
 }
 
 // builtinAdvice returns the end of the message about an unknown built-in, which may be empty.
