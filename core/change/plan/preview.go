@@ -54,7 +54,7 @@ func Preview(
 	out, err := renderPreview(r, host, owner, text, options, see, boot)
 	var templateErr *freemarker.Error
 	if errors.As(err, &templateErr) {
-		return nil, model.Errorf(model.Invalid, "template: %v", templateErr).AtLine(templateErr.Line)
+		return nil, model.Errorf(model.Invalid, "%v", templateErr).AtLine(templateErr.Line)
 	}
 
 	return []byte(out), err

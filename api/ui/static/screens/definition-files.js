@@ -175,7 +175,7 @@ function File({ definition, file }) {
   `;
   const result = html`
     <${ResultPane} choice=${choice}>
-      <${ErrorMessage} error=${preview.error?.message.replace(/^template: /, "")} />
+      <${ErrorMessage} error=${preview.error?.message} />
       ${preview.data?.files?.length === 0 && html`<p class="notice">This host does not get the file.</p>`}
       <${Editor} label="Result" path=${syntax} value=${resultText(preview.data, file)} />
     <//>
