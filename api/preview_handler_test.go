@@ -203,10 +203,10 @@ func TestInvalidApplicationHasAPathForEachMessage(t *testing.T) {
 	// The first file has two instances, so the second file's index changes when the application is expanded.
 	files := `"files": [{"name": "a", "path": "/${item}", "each": ["x", "y"], "content": "a"}, {"name": "b", `
 	for fields, want := range map[string][]string{
-		files + `"path": "b", "content": "b", "when": "yes"}]`:        {"files[1].when", "files[1]"},
+		files + `"path": "b", "content": "b", "when": "yes"}]`:        {"files[1].when", "files[1].path"},
 		files + `"path": "/b", "content": "b", "mdoe": "644"}]`:       {"files[1].mdoe"},
 		files + `"path": "${", "content": "b"}]`:                      {"files[1].path"},
-		files + `"path": "${'b'}", "content": "b"}]`:                  {"files[1]"},
+		files + `"path": "${'b'}", "content": "b"}]`:                  {"files[1].path"},
 		files + `"path": "/b", "content": "b", "each": "${1}"}]`:      {"files[1].each"},
 		files + `"path": "/b", "content": "${"}]`:                     {"files[1].content"},
 		files + `"path": "/b", "content": "${x}", "each": [1]}]`:      {"files[1].content"},
@@ -218,7 +218,7 @@ func TestInvalidApplicationHasAPathForEachMessage(t *testing.T) {
 	}
 
 	for fields, want := range map[string]string{
-		`"users": [{"name": "anna"}, {"name": "not valid"}]`: "users[1]",
+		`"users": [{"name": "anna"}, {"name": "not valid"}]`: "users[1].name",
 		`"users": [{"name": "anna", "shel": "/bin/sh"}]`:     "users[0]",
 		`"users": [{"name": 1}]`:                             "users[0].name",
 	} {

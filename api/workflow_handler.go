@@ -51,7 +51,7 @@ func workflowEndpoints() map[string]endpoint {
 // showSchedule returns the next times at which a workflow with the query's schedule would run.
 func showSchedule(c *call, view *state.View, _ scope) (any, error) {
 	schedule := model.Schedule{Cron: c.query.Get("schedule"), At: c.query.Get("at"), LastRun: view.Now()}
-	if err := model.ValidateSchedule(schedule.Cron, "at", schedule.At, ""); err != nil {
+	if err := model.ValidateSchedule("cron", schedule.Cron, "at", schedule.At, ""); err != nil {
 		return nil, err
 	}
 

@@ -132,21 +132,21 @@ func parseApplication(text []byte) (doc model.Application, err error) {
 		return doc, err
 	}
 
-	if unused := model.UnusedParts(reflect.TypeOf(doc), text); unused != nil {
-		return doc, &model.Error{Code: model.Invalid, Messages: unused}
+	if unused := model.FindUnusedParts(reflect.TypeOf(doc), text); unused.Messages != nil {
+		return doc, &unused
 	}
 
-	for _, u := range doc.Users {
+	for i, u := range doc.Users {
 		if u.Password == archive.Mask {
-			return doc, model.Errorf(model.Invalid,
+			return doc, model.InvalidAt(model.ItemPath("users", i)+".password",
 				"the export has masked the password of user %q: write its hash there, or remove the field",
 				u.Name)
 		}
 	}
 
-	for _, r := range doc.Repositories {
+	for i, r := range doc.Repositories {
 		if strings.Contains(r.Location, archive.Mask) {
-			return doc, model.Errorf(model.Invalid,
+			return doc, model.InvalidAt(model.ItemPath("repositories", i)+".location",
 				"the export has masked the password of repository %q: write it there", r.Name)
 		}
 	}

@@ -165,7 +165,11 @@ func (a *Application) Locate(err error) error {
 
 	located := &model.Error{Code: model.Invalid}
 	for i, message := range invalid.Messages {
-		text := a.positionOf(invalid, i) + ": " + AsWritten(a.node, message)
+		if a.node != nil {
+			message = AsWritten(a.node, invalid, i)
+		}
+
+		text := a.positionOf(invalid, i) + ": " + message
 		located.Messages = append(located.Messages, strings.TrimPrefix(text, ": "))
 	}
 

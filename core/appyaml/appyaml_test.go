@@ -265,6 +265,16 @@ func TestTemplateErrorsPointIntoTheTemplate(t *testing.T) {
 	}
 }
 
+func TestWordingOfAnErrorDoesNotAffectItsPosition(t *testing.T) {
+	app := mustRead(t, "files:\n- path: /a\n  mode: '644'\n  content: x\n")
+	const message = `files[0].mode is "644"`
+	for path, want := range map[string]string{"": "a.yaml", "files[0]": "a.yaml:2", "files[0].content": "a.yaml:4"} {
+		if err := app.Locate(model.InvalidAt(path, message)); err.Error() != want+": "+message {
+			t.Errorf("got %v, want it at %s", err, want)
+		}
+	}
+}
+
 func TestAliasesCannotMakeAnApplicationHuge(t *testing.T) {
 	for _, anchor := range []string{strings.Repeat("x", 100_000), "{? " + strings.Repeat("x", 100_000) + " : 1}"} {
 		text := "defaults: {a: &a " + anchor + ", b: [" + strings.Repeat("*a, ", 1000) + "]}"

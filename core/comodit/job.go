@@ -85,7 +85,7 @@ func PutJob(tx *state.Tx, old *model.WorkflowRow, doc spec.Job, by workflow.Call
 	}
 
 	cron := strings.Join(strings.Fields(doc.Cron), " ")
-	if err := model.ValidateSchedule(cron, "date", doc.Date, doc.Deadline); err != nil {
+	if err := model.ValidateSchedule("cron", cron, "date", doc.Date, doc.Deadline); err != nil {
 		return nil, err
 	}
 

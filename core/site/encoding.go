@@ -207,7 +207,7 @@ func (o *Object) checkDeclared() error {
 	}
 
 	settings, _ := o.Doc.Get("settings").([]any)
-	switch unused := o.UnusedParts(); {
+	switch unused := o.UnusedParts().Messages; {
 	case len(unused) > 0:
 		return errors.New(unused[0])
 	case len(Items(o.Doc, "settings")) < len(settings):

@@ -71,9 +71,9 @@ func (o *Object) fullName() string {
 	return path.Join(o.Owner.fullName(), o.Name)
 }
 
-// UnusedParts returns a message for each part of the document that would have no effect.
-func (o *Object) UnusedParts() []string {
-	return model.UnusedParts(reflect.TypeOf(o.Type.New()), model.ToJSON(o.Doc))
+// UnusedParts returns a message and a path for each part of the document that would have no effect.
+func (o *Object) UnusedParts() model.Error {
+	return model.FindUnusedParts(reflect.TypeOf(o.Type.New()), model.ToJSON(o.Doc))
 }
 
 // UnmaskedDoc returns a server's Doc with the secrets that the caller may see.

@@ -78,7 +78,7 @@ func (a *Application) validateCommandsCanRun(c *checker) {
 		entry := &a.Entries[i]
 		address := "resource://" + entry.Type + "/" + entry.Name
 		if entry.IsOnce() && executed[address] {
-			c.failAt(ItemPath("resources", i),
+			c.failAt(ItemPath("resources", i)+".attributes.once",
 				"%s has once, but a handler would run it on every host: remove it from the handler, "+
 					"because it runs by itself whenever its script or environment is new", entry.Label())
 		}

@@ -38,7 +38,7 @@ func (a *Application) Validate() error {
 		c.within(ItemPath("trees", i), func() { a.Trees[i].checkLinks(&c) })
 	}
 
-	c.within("name", func() { c.check(CheckName("application", a.Name)) })
+	c.checkAt("name", CheckName("application", a.Name))
 	a.validateRequirements(&c)
 	if a.IsTemplate() {
 		a.validateTemplate(&c)
@@ -75,7 +75,7 @@ func (a *Application) Validate() error {
 
 	// Entries are the resources in the generic "resources" list.
 	a.validateEntries(&c)
-	a.validateParameters(&c)
+	c.parameters(a.Parameters)
 	for i := range a.Handlers {
 		c.within(ItemPath("handlers", i), func() { a.validateHandler(&c, i) })
 	}
@@ -104,30 +104,33 @@ func (c *checker) failField(path, format string, args ...any) {
 	c.failAt(path, "%s: %s", path, fmt.Sprintf(format, args...))
 }
 
-// within calls validate, and assigns path to the problems that it reports without one.
+// within calls validate, which checks the value at path and reports paths relative to that value.
 func (c *checker) within(path string, validate func()) {
 	start := len(c.paths)
 	validate()
 	for i := start; i < len(c.paths); i++ {
-		c.paths[i] = cmp.Or(c.paths[i], path)
+		c.paths[i] = joinPath(path, c.paths[i])
 	}
 }
 
 func (c *checker) check(err error) {
 	if err != nil {
-		c.fail("%v", err)
+		c.failAt(FieldAtFault(err), "%v", err)
 	}
 }
 
-// unique reports an error if it was called with the same arguments before. what names the kind of value, such as "file
-// name".
-func (c *checker) unique(what, value string) {
+// checkAt reports err, if there is one, as a problem with the value at path.
+func (c *checker) checkAt(path string, err error) { c.check(InField(path, err)) }
+
+// unique reports a problem at path if it was called with the same what and value before. what names the kind of value,
+// such as "file name".
+func (c *checker) unique(path, what, value string) {
 	if c.seen == nil {
 		c.seen = map[[2]string]bool{}
 	}
 
 	if k := [2]string{what, value}; c.seen[k] {
-		c.fail("%s %q is given twice: keep one", what, value)
+		c.failAt(path, "%s %q is given twice: keep one", what, value)
 	} else {
 		c.seen[k] = true
 	}
@@ -135,56 +138,58 @@ func (c *checker) unique(what, value string) {
 
 func (s *Service) validate(c *checker) {
 	c.attributes("service", s.Name, &s.Service)
-	c.unique("service", s.Name)
+	c.unique("name", "service", s.Name)
 
 	// Before the expansion, the state may be a template.
 	if s.binding.Expanded && s.HasHealthRule() && s.Runs() == nil {
-		c.fail("service %s: health and startTimeout need enabled or running: set them where the service is managed", s.Name)
+		c.failAt("health",
+			"service %s: health and startTimeout need enabled or running: set them where the service is managed", s.Name)
 	}
 }
 
 func (f *File) validate(c *checker) {
 	c.check(f.Validate())
 	if f.Ensure != "" && f.Ensure != "present" && f.Ensure != Absent {
-		c.fail("file %q: ensure is %.40q: use present or absent", f.Name, f.Ensure)
+		c.failAt("ensure", "file %q: ensure is %.40q: use present or absent", f.Name, f.Ensure)
 	}
 
 	c.place("file", f.Name, f.Place)
 	c.validator(f)
-	c.unique("file name", f.Name)
-	c.unique("path", f.Path)
+	c.unique("name", "file name", f.Name)
+	c.unique("path", "path", f.Path)
 }
 
 func (d *Directory) validate(c *checker) {
 	c.attributes("directory", d.Name, &d.Directory)
 	c.check(checkPath("directory", d.Name, d.Path))
 	c.place("directory", d.Name, d.Place)
-	c.unique("directory name", d.Name)
-	c.unique("path", path.Clean(d.Path))
+	c.unique("name", "directory name", d.Name)
+	c.unique("path", "path", path.Clean(d.Path))
 }
 
 // attributes validates the name and the attributes of a resource. kind names the resource type.
 func (c *checker) attributes(kind, name string, attributes resourcetype.Validator) {
 	if err := CheckName(kind, name); err != nil {
-		c.check(err)
+		c.checkAt("name", err)
 	} else if err := resourcetype.Validate(name, attributes); err != nil {
-		c.fail("%s %.80q: %v", kind, name, err)
+		// A rule that is about no attribute is about the name.
+		c.failAt(cmp.Or(FieldAtFault(err), "name"), "%s %.80q: %v", kind, name, err)
 	}
 }
 
 func (u *UserResource) validate(c *checker) {
 	c.attributes("user", u.Name, &u.User)
-	c.unique("user", u.Name)
+	c.unique("name", "user", u.Name)
 }
 
 func (g *GroupResource) validate(c *checker) {
 	c.attributes("group", g.Name, &g.Group)
-	c.unique("group", g.Name)
+	c.unique("name", "group", g.Name)
 }
 
 func (r *Repository) validate(c *checker) {
 	c.attributes("repository", r.Name, &r.Repository)
-	c.unique("repository", r.Name)
+	c.unique("name", "repository", r.Name)
 }
 
 // systemName checks a name that ends up in commands and system files. It must start with a letter, digit or underscore,
@@ -207,7 +212,7 @@ func (c *checker) systemName(kind, name string) {
 // Validate returns an Invalid error for a file that cannot be written.
 func (f *File) Validate() error {
 	if strings.HasSuffix(f.Path, "/") {
-		return Errorf(Invalid, "file %q: path is %q, which is a directory: name the file in it", f.Name, f.Path)
+		return InvalidAt("path", "file %q: path is %q, which is a directory: name the file in it", f.Name, f.Path)
 	}
 
 	return checkFileFields("file", f.Name, f.Path, f.Mode, f.Owner, f.Group)
@@ -217,7 +222,7 @@ func (f *File) Validate() error {
 // error for the first problem. kind names the type of resource in messages. Mode, owner and group may be empty.
 func checkFileFields(kind, name, filePath, mode, owner, group string) error {
 	if err := CheckName(kind, name); err != nil {
-		return err
+		return InField("name", err)
 	}
 
 	if err := checkPath(kind, name, filePath); err != nil {
@@ -225,7 +230,7 @@ func checkFileFields(kind, name, filePath, mode, owner, group string) error {
 	}
 
 	if err := resourcetype.CheckOwnership(owner, group, mode); err != nil {
-		return Errorf(Invalid, "%s %q: %v", kind, name, err)
+		return InvalidAt(FieldAtFault(err), "%s %q: %v", kind, name, err)
 	}
 
 	return nil
@@ -236,33 +241,33 @@ func checkFileFields(kind, name, filePath, mode, owner, group string) error {
 func checkPath(kind, name, where string) error {
 	switch {
 	case where == "":
-		return Errorf(Invalid, "%s %q: path is missing: specify an absolute path", kind, name)
+		return InvalidAt("path", "%s %q: path is missing: specify an absolute path", kind, name)
 	case where == "/":
-		return Errorf(Invalid, "%s %q: path is /, which is the machine itself: name something below it", kind, name)
+		return InvalidAt("path", "%s %q: path is /, which is the machine itself: name something below it", kind, name)
 	case !path.IsAbs(where):
-		return Errorf(Invalid, "%s %q: path is %q: it must be absolute, beginning with /", kind, name, where)
+		return InvalidAt("path", "%s %q: path is %q: it must be absolute, beginning with /", kind, name, where)
 	case path.Clean(where) != where && path.Clean(where)+"/" != where:
-		return Errorf(Invalid, "%s %q: path is %q: write it without . .. and double slashes, as %s",
+		return InvalidAt("path", "%s %q: path is %q: write it without . .. and double slashes, as %s",
 			kind, name, where, path.Clean(where))
 	case len(where) > 4095 || slices.ContainsFunc(strings.Split(where, "/"), func(part string) bool {
 		return len(part) > maxName
 	}):
-		return Errorf(Invalid, "%s %q: path is too long: Linux allows 4095 bytes, and %d between two slashes",
+		return InvalidAt("path", "%s %q: path is too long: Linux allows 4095 bytes, and %d between two slashes",
 			kind, name, maxName)
 	case strings.ContainsAny(where, "\x00\n"):
-		return Errorf(Invalid, "%s %q: path contains a line end or a zero byte: remove it", kind, name)
+		return InvalidAt("path", "%s %q: path contains a line end or a zero byte: remove it", kind, name)
 	}
 
 	return nil
 }
 
-func (a *Application) validateParameters(c *checker) {
-	for i := range a.Parameters {
-		p := &a.Parameters[i]
+func (c *checker) parameters(parameters []Parameter) {
+	for i := range parameters {
+		p := &parameters[i]
 		c.within(ItemPath("parameters", i), func() {
 			c.check(p.Validate())
-			c.unique("parameter name", p.Name)
-			c.unique("parameter key", p.Key)
+			c.unique("name", "parameter name", p.Name)
+			c.unique("key", "parameter key", p.Key)
 		})
 	}
 }
@@ -270,18 +275,18 @@ func (a *Application) validateParameters(c *checker) {
 // Validate returns an Invalid error for a parameter without name or key, or with an invalid schema.
 func (p *Parameter) Validate() error {
 	if err := CheckName("parameter", p.Name); err != nil {
-		return err
+		return InField("name", err)
 	}
 
 	if err := checkKey("parameter", p.Key); err != nil {
-		return err
+		return InField("key", err)
 	}
 
 	if _, err := ParseSchema(p.Schema); err != nil {
-		return Errorf(Invalid, "parameter %q: %v", p.Name, err)
+		return InvalidAt("schema", "parameter %q: %v", p.Name, err)
 	}
 
-	return p.validateGenerate()
+	return InField("generate", p.validateGenerate())
 }
 
 func (a *Application) validateHandler(c *checker, i int) {
@@ -289,19 +294,19 @@ func (a *Application) validateHandler(c *checker, i int) {
 	label := Errorf(Invalid, "handler %d", i+1).Error()
 	if h.Name != "" {
 		label = Errorf(Invalid, "handler %q", h.Name).Error()
-		c.check(CheckName("handler", h.Name))
-		c.unique("handler name", h.Name)
+		c.checkAt("name", CheckName("handler", h.Name))
+		c.unique("name", "handler name", h.Name)
 	}
 
 	c.risky(label, h.Risky)
 	for _, on := range h.On {
 		if on == "" {
-			c.fail("%s: on contains an empty string: name a setting key, _install or _uninstall", label)
+			c.failAt("on", "%s: on contains an empty string: name a setting key, _install or _uninstall", label)
 		}
 	}
 
-	for _, do := range h.Do {
-		a.validateAction(c, label, do)
+	for j, do := range h.Do {
+		c.within(ItemPath("do", j), func() { a.validateAction(c, label, do) })
 	}
 }
 

@@ -62,31 +62,31 @@ type Webhook struct {
 // problem. Call Normalize first, because the fields that have defaults must not be empty.
 func (w *Webhook) Validate() error {
 	var c checker
-	c.check(CheckName("webhook", w.Name))
+	c.checkAt("name", CheckName("webhook", w.Name))
 	c.oneOf("method", w.Method, "GET", "POST", "PUT")
 	c.oneOf("protocol", w.Protocol, "HTTP", "HTTPS")
 	c.oneOf("authenticationMethod", w.AuthenticationMethod, "BASIC_AUTH", "NO_AUTH")
 	if w.ServerName == "" || strings.ContainsAny(w.ServerName, "/@?# \t\r\n") {
-		c.fail("serverName is %q: specify only the name or address of the server", w.ServerName)
+		c.failAt("serverName", "serverName is %q: specify only the name or address of the server", w.ServerName)
 	}
 
 	if w.Port != nil && (*w.Port < 1 || *w.Port > 65535) {
-		c.fail("port is %d: specify a number from 1 to 65535, or null", *w.Port)
+		c.failAt("port", "port is %d: specify a number from 1 to 65535, or null", *w.Port)
 	}
 
 	if w.Path != "" && !strings.HasPrefix(w.Path, "/") {
-		c.fail("path is %q: it must begin with /", w.Path)
+		c.failAt("path", "path is %q: it must begin with /", w.Path)
 	}
 
-	for _, h := range w.Headers {
+	for i, h := range w.Headers {
 		if h.Name == "" || strings.ContainsAny(h.Name+h.Value, "\r\n\x00") {
-			c.fail("header %q: a header needs a name and cannot contain line breaks", h.Name)
+			c.failAt(ItemPath("headers", i), "header %q: a header needs a name and cannot contain line breaks", h.Name)
 		}
 	}
 
 	for _, p := range w.Parameters {
 		if p.Name == "" {
-			c.fail("a parameter has no name: specify one")
+			c.failAt("parameters", "a parameter has no name: specify one")
 		}
 	}
 
@@ -158,24 +158,25 @@ func (n *NotificationChannel) Normalize() {
 // Validate returns Invalid with one message per mistake.
 func (n *NotificationChannel) Validate() error {
 	var c checker
-	c.check(CheckName("notification channel", n.Name))
+	c.checkAt("name", CheckName("notification channel", n.Name))
 	if n.Channel == "" {
-		c.fail("channel is missing: name the kind of channel")
+		c.failAt("channel", "channel is missing: name the kind of channel")
 	}
 
 	if n.Value != "" && !json.Valid([]byte(n.Value)) {
-		c.fail("value must be a string that contains JSON")
+		c.failAt("value", "value must be a string that contains JSON")
 	}
 
-	for _, v := range n.NotifiableViews {
+	for i, v := range n.NotifiableViews {
+		item := ItemPath("notifiableViews", i)
 		if v.ActionType == "" {
-			c.fail("notifiableViews has an element without an actionType: specify one")
+			c.failAt(item, "notifiableViews has an element without an actionType: specify one")
 			continue
 		}
 
-		c.check(CheckNoticeEvent(v.ActionType))
+		c.checkAt(item, CheckNoticeEvent(v.ActionType))
 		event, _ := FindNoticeEvent(v.ActionType)
-		c.unique("event", event.Name)
+		c.unique(item, "event", event.Name)
 	}
 
 	return c.err()
@@ -207,7 +208,7 @@ func (m *RpmModule) Validate() error {
 	c.systemName("rpm module", m.Name)
 	for _, f := range [][2]string{{"stream", m.Stream}, {"profile", m.Profile}} {
 		if f[1] != "" {
-			c.systemName("rpm module "+f[0], f[1])
+			c.within(f[0], func() { c.systemName("rpm module "+f[0], f[1]) })
 		}
 	}
 
@@ -242,13 +243,13 @@ type Git struct {
 // Validate returns Invalid with one message per mistake.
 func (g *Git) Validate() error {
 	var c checker
-	c.check(CheckName("git repository", g.Name))
+	c.checkAt("name", CheckName("git repository", g.Name))
 	if g.Endpoint == "" || strings.HasPrefix(g.Endpoint, "-") || strings.ContainsAny(g.Endpoint, " \t\r\n\x00") {
-		c.fail("endpoint is missing or invalid: specify the URL of the repository")
+		c.failAt("endpoint", "endpoint is missing or invalid: specify the URL of the repository")
 	}
 
 	if strings.HasPrefix(g.Branch, "-") || strings.ContainsAny(g.Branch, " \t\r\n\x00") {
-		c.fail("branch is %q: specify the name of a branch", g.Branch)
+		c.failAt("branch", "branch is %q: specify the name of a branch", g.Branch)
 	}
 
 	if g.AuthenticationMethod != "" {
@@ -272,7 +273,7 @@ func (g *GitRow) Parent() (table, key string) { return "application", g.OwnerID 
 
 func (c *checker) oneOf(field, value string, words ...string) {
 	if !slices.Contains(words, value) {
-		c.fail("%s is %q: use %s", field, value, strings.Join(words, " or "))
+		c.failAt(field, "%s is %q: use %s", field, value, strings.Join(words, " or "))
 	}
 }
 

@@ -218,16 +218,16 @@ func (a *Application) appendEntries(out []Resource, place Place) []Resource {
 }
 
 func (e *Entry) validate(c *checker) {
-	c.check(CheckName("resource", e.Name))
-	c.unique("resource", e.Type+"/"+e.Name)
+	c.checkAt("name", CheckName("resource", e.Name))
+	c.unique("name", "resource", e.Type+"/"+e.Name)
 	if err := e.check(); err != nil {
-		c.fail("%s: %v", e.Label(), err)
+		c.failAt(FieldAtFault(err), "%s: %v", e.Label(), err)
 		return
 	}
 
-	c.unique(resourcetype.Noun(e.Type), e.Ref().Key)
+	c.unique("", resourcetype.Noun(e.Type), e.Ref().Key)
 	if e.Type == "links" {
-		c.unique("path", path.Clean(e.path()))
+		c.unique("attributes.path", "path", path.Clean(e.path()))
 	}
 }
 
@@ -241,7 +241,7 @@ func (e *Entry) check() error {
 		return err
 	}
 
-	return e.checkAttributes()
+	return InField("attributes", e.checkAttributes())
 }
 
 // checkShape does the checks that are possible while the entry's ID is still a template.
@@ -251,7 +251,7 @@ func (e *Entry) checkShape() error {
 	}
 
 	definition, _ := resourcetype.Get(e.Type)
-	return definition.CheckShape(e.attributes())
+	return InField("attributes", definition.CheckShape(e.attributes()))
 }
 
 var pluginType = pattern.Lazy(`^plugin\.[a-z][a-z0-9_-]{0,62}$`)
@@ -287,11 +287,11 @@ func (e *Entry) checkFields() error {
 	}
 
 	if e.Place == AfterServices && e.Restart != nil && *e.Restart {
-		return fmt.Errorf("restart has no effect with place %s: restart the service in a handler", AfterServices)
+		return InvalidAt("restart", "restart has no effect with place %s: restart the service in a handler", AfterServices)
 	}
 
 	if e.Type == resourcetype.Commands {
-		return resourcetype.CheckOnce(e.attributes())
+		return InField("attributes", resourcetype.CheckOnce(e.attributes()))
 	}
 
 	return nil
@@ -331,7 +331,7 @@ func (a *Application) validateEntries(c *checker) {
 	for i := range a.Entries {
 		e := &a.Entries[i]
 		if !slices.Contains(places(), e.Placed()) {
-			c.failAt(ItemPath("resources", i),
+			c.failAt(ItemPath("resources", i)+".place",
 				"%s: place is %.40q: use %s, %s, %s or %s", e.Label(), e.Place, BeforePackages,
 				BeforeFiles, BeforeServices, AfterServices)
 		}
@@ -346,9 +346,20 @@ func (a *Application) validateEntries(c *checker) {
 	if len(a.Entries) > 0 {
 		f := a.Footprint()
 		if overlap := f.Overlap(f); overlap != nil {
-			c.fail("%s", overlap.Reason)
+			c.failAt(a.pathOfEntry(overlap.entry), "%s", overlap.Reason)
 		}
 	}
+}
+
+// pathOfEntry returns the path of one of the application's entries, or "" for nil.
+func (a *Application) pathOfEntry(e *Entry) string {
+	for i := range a.Entries {
+		if &a.Entries[i] == e {
+			return ItemPath("resources", i)
+		}
+	}
+
+	return ""
 }
 
 // WithLabel returns an agent's error about the resource, with the resource's label in place of a key that only makes it

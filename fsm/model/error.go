@@ -16,7 +16,10 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
+
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Code classifies an error for programs, and determines its HTTP status. An error without a code is treated as
@@ -126,6 +129,32 @@ func Errorf(code Code, format string, args ...any) *Error {
 func InvalidAt(path, format string, args ...any) *Error {
 	return &Error{Code: Invalid, Messages: []string{fmt.Sprintf(format, args...)}, Paths: []string{path}}
 }
+
+// FieldAtFault returns the path of the field that an error is about, within the value that was validated, or "".
+func FieldAtFault(err error) string {
+	if e, ok := errors.AsType[*fieldError](err); ok {
+		return e.field
+	}
+
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.PathOf(0)
+	}
+
+	return resourcetype.AttributeAtFault(err)
+}
+
+// InField turns an error about the value at path into an Invalid error about the document that contains the value. It
+// returns nil for nil.
+func InField(path string, err error) error {
+	if err == nil {
+		return nil
+	}
+
+	return InvalidAt(joinPath(path, FieldAtFault(err)), "%v", err)
+}
+
+// joinPath returns the path of inner within outer. Either may be empty.
+func joinPath(outer, inner string) string { return strings.Trim(outer+"."+inner, ".") }
 
 // CodeOf returns the code of the first *Error in the chain of err, Internal if there is none, and "" for nil.
 func CodeOf(err error) Code {

@@ -38,7 +38,7 @@ func (c *HostCommand) Validate() error {
 	case slices.ContainsFunc(c.Argv, func(arg string) bool { return strings.Contains(arg, "\x00") }):
 		return Errorf(Invalid, "argv contains a zero byte, which no program can get")
 	case c.As != "" && !regexp.MustCompile(`^\w[\w.@$-]{0,63}$`).MatchString(c.As):
-		return Errorf(Invalid, "as is %.80q: specify the name of an account", c.As)
+		return InvalidAt("as", "as is %.80q: specify the name of an account", c.As)
 	}
 
 	_, _, err := c.Times()
@@ -60,7 +60,7 @@ func (c *HostCommand) Times() (limit, expires time.Duration, err error) {
 func commandTime(field, text string) (time.Duration, error) {
 	d := ParseDuration(text)
 	if d < time.Second || d > maxCommandTime {
-		return 0, Errorf(Invalid, "%s is %.40q: specify a time from 1s to 7d", field, text)
+		return 0, InvalidAt(field, "%s is %.40q: specify a time from 1s to 7d", field, text)
 	}
 
 	return d, nil

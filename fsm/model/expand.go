@@ -157,16 +157,22 @@ func (x *expander) finish() *ExpansionError {
 	return nil
 }
 
-// originOf returns the path of the declared part that caused the first problem in the expanded application, or "".
+// originOf returns the path of the declared field that caused the first problem in the expanded application, or "".
 // The paths in err don't fit the declaration, because "when" and "each" shift the items of a list.
 func (x *expander) originOf(err error) string {
-	invalid, ok := errors.AsType[*Error](err)
-	if !ok || len(invalid.Paths) == 0 {
+	path := FieldAtFault(err)
+	instance, field, _ := strings.Cut(path, ".")
+	if !strings.Contains(instance, "[") {
+		return path
+	}
+
+	origin, ok := x.origins[instance]
+	if !ok {
 		return ""
 	}
 
-	instance, _, _ := strings.Cut(invalid.Paths[0], ".")
-	return x.origins[instance]
+	field, _, _ = strings.Cut(field, "[") // the items of the part's own lists may have shifted too
+	return joinPath(origin, field)
 }
 
 // Unexpanded returns a copy of an application without its resources and handlers. It is the starting point of

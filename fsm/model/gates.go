@@ -35,21 +35,22 @@ func (g Gates) Paces() bool { return g.MaxHosts != "" || len(g.Windows) > 0 }
 // Validate returns an Invalid error if a gate has an invalid value.
 func (g Gates) Validate() error {
 	if n := g.ApprovalAbove; n != nil && (*n < 0 || *n > maxApprovalAbove) {
-		return Errorf(Invalid, "gates: approvalAbove is %d: specify a number of hosts from 0 to %d", *n, maxApprovalAbove)
+		return InvalidAt("gates.approvalAbove",
+			"gates: approvalAbove is %d: specify a number of hosts from 0 to %d", *n, maxApprovalAbove)
 	}
 
 	if g.MaxHosts == BatchAll || (Waves{Batch: g.MaxHosts}).Validate() != nil {
-		return Errorf(Invalid,
+		return InvalidAt("gates.maxHosts",
 			"gates: maxHosts is %.40q: specify a number of hosts like 5, or a share from 1%% to 100%%", g.MaxHosts)
 	}
 
 	if len(g.Windows) > maxWindows {
-		return Errorf(Invalid, "gates: these are %d windows, and the limit is %d", len(g.Windows), maxWindows)
+		return InvalidAt("gates.windows", "gates: these are %d windows, and the limit is %d", len(g.Windows), maxWindows)
 	}
 
-	for _, text := range g.Windows {
+	for i, text := range g.Windows {
 		if _, err := parseWindow(text); err != nil {
-			return err
+			return InField(ItemPath("gates.windows", i), err)
 		}
 	}
 

@@ -38,13 +38,14 @@ type DriftRule struct {
 func (r DriftRule) CheckDrift() error {
 	switch {
 	case r.Drift != "" && r.Drift != DriftReport && r.Drift != DriftEnforce && r.Drift != DriftReportOnly:
-		return Errorf(Invalid,
+		return InvalidAt("drift",
 			"drift is %q: use report, enforce or report-only, or an empty string to inherit the mode", r.Drift)
 	case r.DriftAttempts < 0 || r.DriftAttempts > maxDriftAttempts:
-		return Errorf(Invalid, "driftAttempts is %d: specify a number from 1 to %d, or 0 to inherit it",
+		return InvalidAt("driftAttempts", "driftAttempts is %d: specify a number from 1 to %d, or 0 to inherit it",
 			r.DriftAttempts, maxDriftAttempts)
 	case r.DriftWait < 0 || r.DriftWait > maxDriftWait:
-		return Errorf(Invalid, "driftWait is %d: specify 1 to %d seconds, or 0 to inherit it", r.DriftWait, maxDriftWait)
+		return InvalidAt("driftWait",
+			"driftWait is %d: specify 1 to %d seconds, or 0 to inherit it", r.DriftWait, maxDriftWait)
 	}
 
 	return nil
@@ -67,6 +68,6 @@ func (c *checker) handling(kind, name string, h Handling) {
 	}
 
 	if err := h.CheckDrift(); err != nil {
-		c.fail("%s %q: %v", kind, name, err)
+		c.failAt(FieldAtFault(err), "%s %q: %v", kind, name, err)
 	}
 }

@@ -48,7 +48,7 @@ func (u *UserResource) validateAsMember(c *checker, groups []string, usedByUsers
 		if u.Ensure == Absent {
 			c.fail("group %q: members includes %q, who is absent: remove the user from members", group, u.Name)
 		} else if !own[group] && (u.Groups != nil || usedByUsers[group]) {
-			c.fail("user %q is in the members of group %q: add the group to the user's groups too", u.Name, group)
+			c.failAt("groups", "user %q is in the members of group %q: add the group to the user's groups too", u.Name, group)
 		}
 	}
 }

@@ -178,7 +178,7 @@ func (a *OperationAction) validateLiterals() error {
 
 	names := strings.SplitN(a.Host, "/", 2)
 	if a.Host != "" && slices.ContainsFunc(names, func(name string) bool { return CheckName("host", name) != nil }) {
-		return Errorf(Invalid, "host is %.80q: write it as HOST or ENVIRONMENT/HOST", a.Host)
+		return InvalidAt("host", "host is %.80q: write it as HOST or ENVIRONMENT/HOST", a.Host)
 	}
 
 	return nil

@@ -137,6 +137,8 @@ func (e *Entry) literalStrings(value any) (items []string, known bool) {
 type Overlap struct {
 	Reason   string
 	Subjects []string // the path of the file, or the ids of the two hosts entries
+
+	entry *Entry // the archive or checkout, or nil
 }
 
 func sharedName(name, first, second string) *Overlap {
@@ -190,7 +192,7 @@ func (f *Footprint) fileOverlap(other *Footprint) *Overlap {
 
 			reason, patterns := h.conflictReason(w, member)
 			if reason != "" {
-				return &Overlap{Reason: reason, Subjects: []string{w.path}}
+				return &Overlap{Reason: reason, Subjects: []string{w.path}, entry: h.entry}
 			}
 
 			budget -= patterns

@@ -42,25 +42,25 @@ func (p *Package) Apply() (string, map[string]any) {
 
 // validate reports invalid names, versions and repositories to c, as well as fields that contradict Ensure.
 func (p *Package) validate(c *checker) {
-	c.packageName(p.Name)
+	c.within("name", func() { c.packageName(p.Name) })
 	if module, _, ok := pkgname.Stream(p.Name); ok && !p.Absent() {
-		c.unique("module", module) // only one of its streams can be enabled
+		c.unique("name", "module", module) // only one of its streams can be enabled
 	} else {
-		c.unique("package", p.Name)
+		c.unique("name", "package", p.Name)
 	}
 
 	// Names maps a package manager to the package's name there.
 	for _, manager := range slices.Sorted(maps.Keys(p.Names)) {
 		if err := pkgname.CheckManager(manager); err != nil {
-			c.fail("package %q: names: %v", p.Name, err)
+			c.failAt("names", "package %q: names: %v", p.Name, err)
 		}
 
-		c.packageName(p.Names[manager])
+		c.within("names", func() { c.packageName(p.Names[manager]) })
 	}
 
 	// Only dnf has module streams, which allow fewer attributes.
 	if err := resourcetype.Validate(cmp.Or(p.Names[pkgname.Dnf], p.Name), &p.Package); err != nil {
-		c.fail("package %q: %v", p.Name, err)
+		c.failAt(FieldAtFault(err), "package %q: %v", p.Name, err)
 	}
 }
 

@@ -251,7 +251,7 @@ func (a *Application) validateTemplate(c *checker) {
 		c.handling("application", a.Name, a.Handling)
 	}
 
-	a.validateParameters(c)
+	c.parameters(a.Parameters)
 
 	// The parts are the declared resources, trees and handlers. Collect the addresses that handlers may refer to. An
 	// address without a name, such as "service://", is a wildcard.
@@ -265,16 +265,16 @@ func (a *Application) validateTemplate(c *checker) {
 	}
 
 	for _, p := range parts {
-		c.within(p.place(), func() { c.declaration(p) })
+		c.declaration(p)
 		if h, ok := p.value.(*Handler); ok {
-			c.within(p.place(), func() { a.validateDeclaredHandler(c, p, h, addresses) })
+			a.validateDeclaredHandler(c, p, h, addresses)
 			continue
 		}
 
 		var own checker // resources may share a path if their conditions exclude each other
 		own.declaredPart(p)
-		for _, message := range own.messages {
-			c.failAt(p.place(), "%s", message)
+		for i, message := range own.messages {
+			c.failAt(joinPath(p.place(), own.paths[i]), "%s", message)
 		}
 	}
 }
@@ -348,7 +348,7 @@ func (c *checker) declaration(p part) {
 	case !p.expands("name") || p.list == "directories" || len(d.When) == 0:
 		// Only conditional packages, services, accounts and repositories may repeat a name, because their conditions may
 		// exclude each other.
-		c.unique("name", p.address(name))
+		c.unique(p.place()+".name", "name", p.address(name))
 	}
 }
 
@@ -376,15 +376,15 @@ func (c *checker) declaredPart(p part) {
 
 	v, err := decodePart(p, fields)
 	if err != nil {
-		c.fail("%s: %v", p.place(), err)
+		c.failAt(FieldAtFault(err), "%s: %v", p.place(), err)
 		return
 	}
 
 	// The full validation of an entry needs its ID, which isn't known yet if it is a template.
 	if e, ok := v.(*Entry); ok && len(e.templatedIDs()) > 0 {
-		c.check(CheckName("resource", e.Name))
+		c.checkAt("name", CheckName("resource", e.Name))
 		if err := e.checkShape(); err != nil {
-			c.fail("%s: %v", e.Label(), err)
+			c.failAt(FieldAtFault(err), "%s: %v", e.Label(), err)
 		}
 
 		return
@@ -452,7 +452,7 @@ func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, ad
 	}
 
 	if len(TemplatesIn(ToJSON(h.Risky))) == 0 {
-		c.risky(p.place(), h.Risky)
+		c.within(p.place(), func() { c.risky(p.place(), h.Risky) })
 	}
 }
 

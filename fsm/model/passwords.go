@@ -48,8 +48,9 @@ func (a *Application) UnmaskPasswords(old *Application) error {
 		// After a change of the format, the old password could be taken for a template, which is not masked.
 		passwords := stored[user.Name]
 		if len(passwords) == 0 || !a.IsLiteralPassword(passwords[0]) {
-			return Errorf(Invalid, "user %.80q: the password is a mask, but no stored password can take its place: "+
-				"specify the password, or omit it", user.Name)
+			return InvalidAt(ItemPath("users", i)+".password",
+				"user %.80q: the password is a mask, but no stored password can take its place: "+
+					"specify the password, or omit it", user.Name)
 		}
 
 		a.Users[i].Password = passwords[0]

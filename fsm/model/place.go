@@ -66,15 +66,15 @@ func removal(what string) (string, map[string]any) {
 // place validates the "place" field of a file or directory.
 func (c *checker) place(kind, name string, place Place) {
 	if place != "" && !slices.Contains(places(), place) {
-		c.fail("%s %q: place is %.40q: use %s, %s, %s or %s", kind, name, place, BeforePackages,
+		c.failAt("place", "%s %q: place is %.40q: use %s, %s, %s or %s", kind, name, place, BeforePackages,
 			BeforeFiles, BeforeServices, AfterServices)
 	}
 }
 
 // validator validates the "validate" field of a file.
 func (c *checker) validator(f *File) {
-	c.command(Errorf(Invalid, "file %q: validate", f.Name).Error(), f.Validator)
+	c.command("validate", Errorf(Invalid, "file %q: validate", f.Name).Error(), f.Validator)
 	if err := resourcetype.CheckValidator(f.Validator); err != nil {
-		c.fail("file %q: %v", f.Name, err)
+		c.failAt("validate", "file %q: %v", f.Name, err)
 	}
 }

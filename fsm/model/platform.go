@@ -73,14 +73,14 @@ func (p *Platform) ClearServerFields() {
 // Validate returns Invalid with one message per mistake.
 func (p *Platform) Validate() error {
 	var c checker
-	c.check(CheckName("platform", p.Name))
+	c.checkAt("name", CheckName("platform", p.Name))
 	switch class, err := DriverClass(p.Driver.ClassName); {
 	case err == nil && class != p.Driver.ClassName:
-		c.fail("driver: className %q is a short name: specify the class %s", p.Driver.ClassName, class)
+		c.failAt("driver.className", "driver: className %q is a short name: specify the class %s", p.Driver.ClassName, class)
 	case p.Driver.ClassName == "":
-		c.fail("driver: className is missing: specify the class of the driver, such as %s", FreeDriver)
+		c.failAt("driver.className", "driver: className is missing: specify the class of the driver, such as %s", FreeDriver)
 	case CheckName("driver class", p.Driver.ClassName) != nil:
-		c.check(CheckName("driver class", p.Driver.ClassName))
+		c.checkAt("driver.className", CheckName("driver class", p.Driver.ClassName))
 	}
 
 	c.checkLists(p.Files, p.Parameters)
@@ -158,7 +158,7 @@ func (d *Distribution) ClearServerFields() {
 // Validate returns Invalid with one message per mistake.
 func (d *Distribution) Validate() error {
 	var c checker
-	c.check(CheckName("distribution", d.Name))
+	c.checkAt("name", CheckName("distribution", d.Name))
 	c.checkLists(d.Files, d.Parameters)
 	return c.err()
 }

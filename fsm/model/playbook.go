@@ -40,21 +40,22 @@ func (a *Application) validatePlaybooks(c *checker) {
 		seen = append(seen, name)
 		tree := a.Tree(name)
 		if tree == nil {
-			c.failAt(ItemPath("resources", i),
+			c.failAt(ItemPath("resources", i)+".attributes.tree",
 				"%s names the tree %.200q, which the application does not have: add a tree with exactly this name",
 				a.Entries[i].Label(), name)
 			continue
 		}
 
+		treePath := ItemPath("trees", slices.IndexFunc(a.Trees, func(t Tree) bool { return t.Name == name }))
 		hasPermissions := tree.Owner+tree.Group+tree.Mode+tree.DirectoryMode != ""
 		hasTemplates := len(tree.Templates) > 0 || tree.Delimiter != nil
 		if hasPermissions || hasTemplates || tree.Handling != (Handling{}) {
-			c.fail("tree %q belongs to a playbook, so it is copied unchanged and only root can read it: "+
+			c.failAt(treePath, "tree %q belongs to a playbook, so it is copied unchanged and only root can read it: "+
 				"keep only its name, path and include, and set drift or risky on the playbook", name)
 		}
 
 		if slices.ContainsFunc(a.Handlers, func(h Handler) bool { return h.namesTree(name) }) {
-			c.fail("a handler names the tree %q or one of its files, but the tree belongs to a playbook: "+
+			c.failAt(treePath, "a handler names the tree %q or one of its files, but the tree belongs to a playbook: "+
 				"name resource://playbooks/%s instead", name, a.Entries[i].Name)
 		}
 	}

@@ -36,7 +36,7 @@ type Warning struct {
 // validateRequirements checks FollowedBy and Warnings.
 func (a *Application) validateRequirements(c *checker) {
 	if max(len(a.FollowedBy), len(a.Warnings)) > maxRequirements {
-		c.fail("followedBy and warnings can each have at most %d items", maxRequirements)
+		c.failAt("followedBy", "followedBy and warnings can each have at most %d items", maxRequirements)
 		return
 	}
 

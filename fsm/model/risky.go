@@ -66,20 +66,22 @@ func (c *checker) risky(label string, r *Risky) {
 	}
 
 	if r.Timeout != 0 && (r.Timeout < minRiskyTimeout || r.Timeout > maxRiskyTimeout) {
-		c.fail("%s: risky.timeout is %d: specify %d to %d seconds", label, r.Timeout, minRiskyTimeout, maxRiskyTimeout)
+		c.failAt("risky.timeout",
+			"%s: risky.timeout is %d: specify %d to %d seconds", label, r.Timeout, minRiskyTimeout, maxRiskyTimeout)
 	}
 
-	c.command(label+": risky.check", r.Check)
-	c.command(label+": risky.undo", r.Undo)
+	c.command("risky.check", label+": risky.check", r.Check)
+	c.command("risky.undo", label+": risky.undo", r.Undo)
 }
 
-func (c *checker) command(label string, argv []string) {
+func (c *checker) command(field, label string, argv []string) {
 	switch line := strings.Join(argv, " "); {
 	case len(argv) == 0:
 	case argv[0] == "" || (!path.IsAbs(argv[0]) && strings.ContainsAny(argv[0], "/ ")):
-		c.fail(`%s must begin with the name or the absolute path of a program; for a shell, write ["sh", "-c", "..."]`, label)
+		c.failAt(field,
+			`%s must begin with the name or the absolute path of a program; for a shell, write ["sh", "-c", "..."]`, label)
 	case len(line) > maxRiskyCommand || strings.ContainsRune(line, 0):
-		c.fail("%s has a NUL character or more than %d bytes: put it into a script", label, maxRiskyCommand)
+		c.failAt(field, "%s has a NUL character or more than %d bytes: put it into a script", label, maxRiskyCommand)
 	}
 }
 

@@ -40,27 +40,27 @@ func (s *Role) Validate() error {
 	}
 
 	if strings.TrimSpace(s.Selector) == "" || len(s.Selector) > maxRoleSelector {
-		return Errorf(Invalid, "q: specify a selector of at most %d bytes, like label.tier:web env:prod, or * for all hosts",
+		return InvalidAt("q", "q: specify a selector of at most %d bytes, like label.tier:web env:prod, or * for all hosts",
 			maxRoleSelector)
 	}
 
 	if len(s.Applications) > maxRoleApplications {
-		return Errorf(Invalid, "applications: specify at most %d", maxRoleApplications)
+		return InvalidAt("applications", "applications: specify at most %d", maxRoleApplications)
 	}
 
 	for i, name := range s.Applications {
 		if slices.Contains(s.Applications[:i], name) {
-			return Errorf(Invalid, "applications: %.80q is given twice: keep one", name)
+			return InvalidAt(ItemPath("applications", i), "applications: %.80q is given twice: keep one", name)
 		}
 	}
 
 	for i, name := range s.After {
 		if err := CheckName("role", name); err != nil {
-			return Errorf(Invalid, "after: %v", err)
+			return InvalidAt(ItemPath("after", i), "after: %v", err)
 		}
 
 		if slices.Contains(s.After[:i], name) {
-			return Errorf(Invalid, "after: %q is listed twice: keep one", name)
+			return InvalidAt(ItemPath("after", i), "after: %q is listed twice: keep one", name)
 		}
 	}
 

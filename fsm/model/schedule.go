@@ -40,16 +40,16 @@ type UnstartedRun struct {
 }
 
 // ValidateSchedule checks when a workflow runs, and can return an Invalid error. Each value may be empty.
-// dateField names the date in errors.
-func ValidateSchedule(cron, dateField, date, deadline string) error {
+// cronField and dateField name the fields in errors.
+func ValidateSchedule(cronField, cron, dateField, date, deadline string) error {
 	var c checker
 	if cron != "" {
 		_, err := ParseCron(cron)
-		c.check(err)
+		c.checkAt(cronField, err)
 	}
 
 	_, err := ParseTime(dateField, date)
-	c.check(err)
+	c.checkAt(dateField, err)
 	if deadline != "" {
 		_, err := commandTime("deadline", deadline)
 		c.check(err)

@@ -93,29 +93,25 @@ func clearParts(files []File, parameters []Parameter) {
 // checkLists validates the parts of a platform or distribution, whose files have no path.
 func (c *checker) checkLists(files []File, parameters []Parameter) {
 	for i := range files {
-		c.check(CheckName("file", files[i].Name))
-		c.unique("file name", files[i].Name)
-		c.delimiter(&files[i])
+		item := ItemPath("files", i)
+		c.checkAt(item+".name", CheckName("file", files[i].Name))
+		c.unique(item+".name", "file name", files[i].Name)
+		c.within(item, func() { c.delimiter(&files[i]) })
 		declared := declaredFields(&files[i])
 		for _, field := range strings.Fields("when each content verbatim ensure keepContent validate place") {
 			if declared[field] != nil || untypedField(&files[i]) == field {
-				c.failField(ItemPath("files", i)+"."+field, "only the files of applications have this field: remove it")
+				c.failField(item+"."+field, "only the files of applications have this field: remove it")
 			}
 		}
 	}
 
-	for i := range parameters {
-		p := &parameters[i]
-		c.check(p.Validate())
-		c.unique("parameter name", p.Name)
-		c.unique("parameter key", p.Key)
-	}
+	c.parameters(parameters)
 }
 
 // delimiter refuses an incomplete delimiter.
 func (c *checker) delimiter(f *File) {
 	if d := f.Delimiter; d != nil && (d.Start == "") != (d.End == "") {
-		c.fail("file %q: delimiter needs both start and end: set both, or omit it to use ${ and }", f.Name)
+		c.failAt("delimiter", "file %q: delimiter needs both start and end: set both, or omit it to use ${ and }", f.Name)
 	}
 }
 

@@ -194,16 +194,17 @@ func (t *Tree) validate(c *checker) {
 	}
 
 	if err := checkFileFields("directories of tree", t.Name, t.Path, t.DirectoryMode, "", ""); err != nil {
-		c.check(err)
+		c.failAt("directoryMode", "%v", err)
 		return
 	}
 
-	c.unique("directory name", t.Name)
-	c.unique("path", path.Clean(t.Path))
+	c.unique("name", "directory name", t.Name)
+	c.unique("path", "path", path.Clean(t.Path))
 	for _, pattern := range t.Templates {
 		if _, err := path.Match(pattern, ""); err != nil || !fs.ValidPath(pattern) || strings.Contains(pattern, "**") {
-			c.fail("tree %q: templates has %q: write a pattern for names, such as *.conf, or for paths in the tree, "+
-				"such as etc/*.ini", t.Name, pattern)
+			c.failAt("templates",
+				"tree %q: templates has %q: write a pattern for names, such as *.conf, or for paths in the tree, "+
+					"such as etc/*.ini", t.Name, pattern)
 		}
 	}
 
@@ -211,7 +212,7 @@ func (t *Tree) validate(c *checker) {
 	for _, r := range t.Resources() {
 		if ref := r.Ref(); ref.Name != t.Name {
 			c.check(checkPath("file", ref.Name, ref.Key))
-			c.unique("path", ref.Key)
+			c.unique("path", "path", ref.Key)
 		}
 	}
 }

@@ -59,16 +59,16 @@ func (w Waves) SoakTime() time.Duration {
 // doesn't check that the canary host exists.
 func (w Waves) Validate() error {
 	if d := w.SoakTime(); w.Soak != "" && (d < time.Second || d > maxSoak || len(w.Soak) > 20) {
-		return Errorf(Invalid, "soak is %.40q: specify a duration from 1s to 24h, like 10m", w.Soak)
+		return InvalidAt("waves.soak", "soak is %.40q: specify a duration from 1s to 24h, like 10m", w.Soak)
 	}
 
 	if w.Check != "" && !isValidCheck(w.Check) {
-		return Errorf(Invalid,
+		return InvalidAt("waves.check",
 			"check: specify a shell command of one line and at most %d bytes, like curl -fsS localhost/health", maxCheck)
 	}
 
 	if w.MaxFailures < 0 {
-		return Errorf(Invalid,
+		return InvalidAt("waves.maxFailures",
 			"max failures is %d: specify the number of failed hosts at which the rollout stops", w.MaxFailures)
 	}
 
@@ -77,7 +77,8 @@ func (w Waves) Validate() error {
 	}
 
 	if n, percent := w.batch(); n < 1 || (percent && n > 100) {
-		return Errorf(Invalid, "batch is %.40q: specify a number of hosts like 5, a share from 1%% to 100%%, or all", w.Batch)
+		return InvalidAt("waves.batch",
+			"batch is %.40q: specify a number of hosts like 5, a share from 1%% to 100%%, or all", w.Batch)
 	}
 
 	return nil

@@ -23,23 +23,24 @@ const (
 
 func (w *Webhook) validateEvents(c *checker) {
 	if len(w.Events) > maxWebhookEvents {
-		c.fail("events: there are %d patterns: specify at most %d, or *", len(w.Events), maxWebhookEvents)
+		c.failAt("events", "events: there are %d patterns: specify at most %d, or *", len(w.Events), maxWebhookEvents)
 	}
 
 	kind := regexp.MustCompile(`^(\*|[a-z]+\.(\*|created|updated|deleted))$`)
-	for _, e := range w.Events {
+	for i, e := range w.Events {
 		if !kind.MatchString(e) {
-			c.fail("events: %q is not a kind of event: use a pattern such as host.created, host.* or *", e)
+			c.failAt(ItemPath("events", i),
+				"events: %q is not a kind of event: use a pattern such as host.created, host.* or *", e)
 		}
 	}
 
 	if len(w.Events) > 0 && w.Method == "GET" {
-		c.fail("method is GET: events are sent by POST or PUT")
+		c.failAt("method", "method is GET: events are sent by POST or PUT")
 	}
 
 	if w.SigningSecret != "" {
 		if _, err := w.SigningKey(); err != nil {
-			c.fail("signingSecret: %v", err)
+			c.failAt("signingSecret", "signingSecret: %v", err)
 		}
 	}
 }

@@ -69,14 +69,14 @@ func (a *WorkflowAction) validate() error {
 	names := strings.Split(a.Host, "/")
 	switch {
 	case a.Do == "" || a.Workflow != "":
-		return Errorf(Invalid, "action: specify either do and host, or only workflow")
+		return InvalidAt("action", "action: specify either do and host, or only workflow")
 	case a.Host != "" && (len(names) != 2 || slices.Contains(names, "")):
-		return Errorf(Invalid, "action: host is %.80q: write it as ENVIRONMENT/HOST", a.Host)
+		return InvalidAt("action.host", "action: host is %.80q: write it as ENVIRONMENT/HOST", a.Host)
 	case (a.App == "") != (a.Handler == "") || strings.Contains(a.App+a.Handler, "/"):
-		return Errorf(Invalid, "action: specify the names of both app and handler, or neither")
+		return InvalidAt("action", "action: specify the names of both app and handler, or neither")
 	}
 
-	return CheckName("action", a.Do)
+	return InField("action.do", CheckName("action", a.Do))
 }
 
 // MaxStages limits the stages of a workflow, because a run creates the rollouts of all stages when it starts.
@@ -158,7 +158,7 @@ func (w *Workflow) UsesSteps() bool {
 // names exist.
 func (w *Workflow) Validate() error {
 	var c checker
-	c.check(CheckName("workflow", w.Name))
+	c.checkAt("name", CheckName("workflow", w.Name))
 	switch {
 	case len(w.Stages) > 0 && w.UsesSteps():
 		c.fail("a workflow with stages can't have steps, hosts, waves or on: put those in the workflows that it runs")
@@ -167,9 +167,10 @@ func (w *Workflow) Validate() error {
 	case len(w.Steps) > maxOperations || len(w.Stages) > MaxStages:
 		c.fail("a workflow has at most %d steps or %d stages: split it", maxOperations, MaxStages)
 	case len(w.On) > maxTriggers || slices.Contains(w.On, ""):
-		c.fail("on: specify the keys of up to %d settings", maxTriggers)
+		c.failAt("on", "on: specify the keys of up to %d settings", maxTriggers)
 	case w.Waves.Canary != "":
-		c.fail("waves: a workflow has no canary: its first host goes alone by default, or pass --canary when you run it")
+		c.failAt("waves.canary",
+			"waves: a workflow has no canary: its first host goes alone by default, or pass --canary when you run it")
 	}
 
 	if err := c.err(); err != nil {
@@ -180,13 +181,13 @@ func (w *Workflow) Validate() error {
 	c.check(w.Waves.Validate())
 	for i, step := range w.Steps {
 		if err := step.validate(); err != nil {
-			c.fail("steps[%d]: %s", i, err)
+			c.failAt(joinPath(ItemPath("steps", i), FieldAtFault(err)), "steps[%d]: %s", i, err)
 		}
 	}
 
 	c.stages(w)
 	c.check(w.Action.validate())
-	c.check(ValidateSchedule(w.Schedule, "at", w.At, w.Deadline))
+	c.check(ValidateSchedule("schedule", w.Schedule, "at", w.At, w.Deadline))
 	return c.err()
 }
 
@@ -194,21 +195,22 @@ func (w *Workflow) Validate() error {
 func (c *checker) stages(w *Workflow) {
 	var lastGroup string
 	for i, stage := range w.Stages {
+		item := ItemPath("stages", i)
 		group, name := w.StageName(i)
 		switch {
 		case (stage.Workflow == "") == (stage.Webhook == ""):
-			c.fail("stages[%d]: specify either workflow or webhook", i)
+			c.failField(item, "specify either workflow or webhook")
 		case stage.Webhook != "" && (stage.Hosts != "" || len(stage.Hostgroups) > 0):
-			c.fail("stages[%d]: a webhook has no hosts: remove them", i)
+			c.failField(item, "a webhook has no hosts: remove them")
 		default:
-			c.check(validateHosts(fmt.Sprintf("stages[%d].hosts", i), stage.Hosts, stage.Hostgroups))
-			c.check(CheckName("stage", name))
-			c.unique("stage name", group+"/"+name)
+			c.check(validateHosts(item+".hosts", stage.Hosts, stage.Hostgroups))
+			c.checkAt(item+".name", CheckName("stage", name))
+			c.unique(item+".name", "stage name", group+"/"+name)
 		}
 
 		if group != lastGroup {
-			c.check(CheckName("stage", group))
-			c.unique("stage name", group)
+			c.checkAt(item+".name", CheckName("stage", group))
+			c.unique(item+".name", "stage name", group)
 			lastGroup = group
 		}
 	}
@@ -218,11 +220,11 @@ func (c *checker) stages(w *Workflow) {
 func validateHosts(field, selector string, groups []string) error {
 	switch {
 	case selector != "" && len(groups) > 0:
-		return Errorf(Invalid, "%s: specify either a selector or host groups", field)
+		return InvalidAt(field, "%s: specify either a selector or host groups", field)
 	case len(groups) > maxHostgroups || len(Union(groups)) < len(groups):
-		return Errorf(Invalid, "%s: specify at most %d host groups, and none of them twice", field, maxHostgroups)
+		return InvalidAt(field, "%s: specify at most %d host groups, and none of them twice", field, maxHostgroups)
 	case (selector != "" && strings.TrimSpace(selector) == "") || len(selector) > maxRunQuery:
-		return Errorf(Invalid, `%s: specify a selector of at most %d bytes; "*" selects all hosts`, field, maxRunQuery)
+		return InvalidAt(field, `%s: specify a selector of at most %d bytes; "*" selects all hosts`, field, maxRunQuery)
 	}
 
 	return nil

@@ -2,7 +2,6 @@ package resourcetype
 
 import (
 	"cmp"
-	"errors"
 	"strings"
 
 	"github.com/muster-hq/muster/internal/pattern"
@@ -92,7 +91,7 @@ func (b *Block) Validate(string) error {
 	case strings.ContainsRune(b.Content, 0):
 		return about("content").errorf("content contains a NUL character")
 	case b.After != "" && b.Before != "":
-		return errors.New("specify either after or before")
+		return about("after", "before").errorf("specify either after or before")
 	}
 
 	return nil

@@ -3,7 +3,6 @@ package resourcetype
 import (
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -112,7 +111,8 @@ func (c *Command) Validate(string) error {
 	case c.ReadOnly && c.Check == "":
 		return about("readOnly", "check").errorf("readOnly describes the check: add a check, or omit it")
 	case c.Guard && (c.Once || c.Check+c.Undo != ""):
-		return errors.New("a guard only tests the machine with run: remove check, once and undo")
+		return about(Guard, "check", Once, "undo").errorf(
+			"a guard only tests the machine with run: remove check, once and undo")
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(c.Environment)) {
@@ -170,16 +170,16 @@ func IsGuard(name string, want json.RawMessage) bool {
 func CheckOnce(attributes map[string]any) error {
 	for _, name := range []string{Once, Guard} {
 		if _, isText := attributes[name].(string); isText {
-			return fmt.Errorf("%s cannot be a template or a string: write true or false", name)
+			return about(name).errorf("%s cannot be a template or a string: write true or false", name)
 		}
 	}
 
 	if attributes[Once] == true && attributes[Guard] == true {
-		return errors.New("a guard must run on every host: remove once")
+		return about(Guard, Once).errorf("a guard must run on every host: remove once")
 	}
 
 	if check, _ := attributes["check"].(string); attributes[Once] == true && check != "" {
-		return errors.New("a check would run the command on every host where it fails: " +
+		return about("check", Once).errorf("a check would run the command on every host where it fails: " +
 			"remove the check, because once runs the command whenever its script or environment is new")
 	}
 

@@ -74,7 +74,7 @@ func (l *Line) Validate(string) error {
 	case strings.TrimSpace(l.Line) == "" && (l.Ensure != "absent" || l.Match == ""):
 		return about("line").errorf("line is missing: specify the whole line")
 	case l.After != "" && l.Before != "":
-		return errors.New("specify either after or before")
+		return about("after", "before").errorf("specify either after or before")
 	case l.Match != "" && regexp.MustCompile(l.Match).MatchString(""):
 		return about("match").errorf("match also matches an empty string, and so perhaps every line: make it more specific")
 	}

@@ -1,7 +1,6 @@
 package resourcetype
 
 import (
-	"errors"
 	"path"
 	"strings"
 	"unicode"
@@ -63,7 +62,7 @@ func (l *Link) Validate(string) error {
 		return about("target", "path").errorf(
 			"target leads to the link itself: path is where the link is, and target what it points to")
 	case l.Hard() && l.Owner+l.Group != "":
-		return errors.New("a hard link has the owner and group of its target: set them there")
+		return about("owner", "group").errorf("a hard link has the owner and group of its target: set them there")
 	case l.Hard():
 		return checkPath("target", l.Target)
 	}

@@ -1,8 +1,6 @@
 package resourcetype
 
 import (
-	"errors"
-
 	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
 
@@ -34,22 +32,23 @@ func (p *Package) Latest() bool { return p.Ensure == "latest" }
 // Validate implements Validator. The id is the package's name for one package manager.
 func (p *Package) Validate(id string) error {
 	if err := pkgname.CheckVersion(p.Version); p.Version != "" && err != nil {
-		return err
+		return about("version").errorf("%w", err)
 	}
 
 	if err := pkgname.CheckRepository(p.Repository); p.Repository != "" && err != nil {
-		return err
+		return about("repository").errorf("%w", err)
 	}
 
 	_, _, isStream := pkgname.Stream(id)
 	hasPackageOptions := p.Latest() || p.Version != "" || p.Hold != nil || p.Recommends != nil
 	switch {
 	case isStream && hasPackageOptions:
-		return errors.New("a module stream has no version, hold, recommends or latest: set them on its packages")
+		return about("version", "hold", "recommends").errorf(
+			"a module stream has no version, hold, recommends or latest: set them on its packages")
 	case p.Latest() && p.Version != "":
 		return about("ensure", "version").errorf("ensure is latest, but a version is specified: remove one of them")
 	case p.Absent() && (p.Version != "" || (p.Hold != nil && *p.Hold)):
-		return errors.New("an absent package has no version and no hold: remove them")
+		return about("version", "hold").errorf("an absent package has no version and no hold: remove them")
 	}
 
 	return nil

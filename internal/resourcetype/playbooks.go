@@ -103,7 +103,8 @@ func checkVariableKeys(vars map[string]json.RawMessage) error {
 	var plain any
 	_ = json.Unmarshal(encode(vars), &plain) // a number that is too large is skipped
 	if hasJinjaKey(plain) {
-		return errors.New("a key in vars contains {{ or {%, which Ansible would evaluate: use it as a value instead")
+		return about("vars").errorf(
+			"a key in vars contains {{ or {%%, which Ansible would evaluate: use it as a value instead")
 	}
 
 	return nil

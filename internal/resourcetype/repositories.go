@@ -30,6 +30,9 @@ func (r *Repository) Validate(string) error {
 		}
 	}
 
-	_, err := r.Source()
-	return err
+	if _, err := r.Source(); err != nil {
+		return about("location", "components").errorf("%w", err)
+	}
+
+	return nil
 }

@@ -42,7 +42,7 @@ func (s *SSHKeys) ID(name string) string {
 // refer to keys by position, so that a private key pasted by mistake is never echoed.
 func (s *SSHKeys) Validate(string) error {
 	if removeAll := s.Exclusive && s.Ensure == "absent"; removeAll && len(s.Keys) > 0 {
-		return errors.New("an exclusive set that is absent removes all keys: omit keys or exclusive")
+		return about("exclusive", "keys").errorf("an exclusive set that is absent removes all keys: omit keys or exclusive")
 	} else if !removeAll && len(s.Keys) == 0 {
 		return about("keys").errorf("keys is missing: specify at least one public key")
 	}

@@ -3,7 +3,6 @@ package resourcetype
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"maps"
 	"reflect"
 	"slices"
@@ -164,13 +163,13 @@ func (d Definition) Check(id string, given map[string]any, templated []string) e
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		switch isTemplate := slices.Contains(templated, name); {
 		case isTemplate && d.field(name).Tag.Get("id") != "":
-			return fmt.Errorf(
+			return about(name).errorf(
 				`attribute %q identifies the %s, so it cannot be a template: `+
 					`write its value, or add "verbatim": true to keep the text as it is`, name, d.Noun)
 		case isTemplate:
 			shapes[name] = MapTexts(given[name], nullIfTemplate)
 		case d.IsSecret(name) && given[name] != "":
-			return fmt.Errorf("attribute %q would be visible to all who may read the application: "+
+			return about(name).errorf("attribute %q would be visible to all who may read the application: "+
 				"put it into a secret setting, and write ${KEY} here", name)
 		}
 	}

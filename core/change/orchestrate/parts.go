@@ -42,7 +42,7 @@ func prepareFiles(tx *state.Tx, app *model.ApplicationRow, doc *model.Applicatio
 		old[f.Name] = f
 	}
 
-	for _, f := range doc.Files {
+	for i, f := range doc.Files {
 		previous, had := old[f.Name]
 		inline := f.Content != nil
 
@@ -59,7 +59,7 @@ func prepareFiles(tx *state.Tx, app *model.ApplicationRow, doc *model.Applicatio
 		// The stored content stays, but has to be valid with a delimiter that may have changed.
 		if !inline {
 			if err := plan.CheckTemplate(tx, app.OrgID, &f, contentOf(tx, app.OrgID, fileState)); err != nil {
-				return err
+				return model.InField(model.ItemPath("files", i), err)
 			}
 		}
 	}
@@ -118,7 +118,7 @@ func prepareParameters(tx *state.Tx, a *model.ApplicationRow, doc *model.Applica
 		}
 
 		if err := CheckParameter(&model.ApplicationRow{Document: *doc}, p, &checker); err != nil {
-			return err
+			return model.InField(model.ItemPath("parameters", i), err)
 		}
 	}
 

@@ -145,7 +145,7 @@ func checkParameters(k model.TemplatedRow) error {
 	list := *k.ParameterList()
 	for i := range list {
 		if err := CheckParameter(k, &list[i], &c); err != nil {
-			return err
+			return model.InField(model.ItemPath("parameters", i), err)
 		}
 	}
 

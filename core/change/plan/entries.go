@@ -66,7 +66,8 @@ func checkEntryTemplates(r state.Reader, app *model.ApplicationRow) error {
 		e := &app.Document.Entries[i]
 		for _, t := range e.Templates() {
 			if err := parseAttribute(r, app.OrgID, t.Text).err; err != nil {
-				return model.InvalidAt(model.ItemPath("resources", i), "%s: %v", e.Label(), attributeError(t.Attribute, err))
+				path := model.ItemPath("resources", i) + ".attributes." + t.Attribute
+				return model.InvalidAt(path, "%s: %v", e.Label(), attributeError(t.Attribute, err))
 			}
 		}
 	}

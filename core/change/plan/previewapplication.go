@@ -2,6 +2,7 @@ package plan
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -71,8 +72,8 @@ func PreviewApplication(
 		entry := &doc.Entries[i]
 		want, _ := resourcetype.ParseObject(entry.Attributes) // Validate has checked them
 		if _, _, err := renderer.entry(entry, want); err != nil {
-			return doc, model.InvalidAt(declaredEntryPath(&app.Document, entry),
-				"application %s: %s on %s: %v", app.Name, entry.Label(), host.Name, err)
+			return doc, model.InField(declaredEntryPath(&app.Document, entry)+".attributes",
+				fmt.Errorf("application %s: %s on %s: %w", app.Name, entry.Label(), host.Name, err))
 		}
 
 		entry.Attributes = model.ToJSON(want)

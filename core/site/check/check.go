@@ -5,8 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 
@@ -42,13 +40,15 @@ func Check(ctx context.Context, dir string) (Report, error) {
 	}
 
 	c := newChecker(ctx, tree)
-	c.mistakes = report.Mistakes
+	c.mistakes = slices.Clone(tree.Mistakes)
 	c.checkTexts()
 	c.checkAsServer()
 	c.checkSamples()
 	c.checkSecrets()
 	if err == nil { // a broken application may not have read its files
-		c.warnings = append(c.warnings, tree.IgnoredFiles()...)
+		for _, text := range tree.IgnoredFiles() {
+			c.warnings = append(c.warnings, yamldoc.Message{Text: text})
+		}
 	}
 
 	return Report{tree, sortByPosition(c.mistakes), sortByPosition(c.warnings), c}, ctx.Err()
@@ -82,46 +82,35 @@ func CheckTemplates(app *model.Application, contents map[string][]byte) error {
 }
 
 // findings collects messages.
-type findings struct{ mistakes, warnings []string }
+type findings struct{ mistakes, warnings []yamldoc.Message }
 
 func (f *findings) fail(at *yamldoc.Node, format string, args ...any) {
-	f.mistakes = append(f.mistakes, at.At()+": "+fmt.Sprintf(format, args...))
+	f.mistakes = append(f.mistakes, at.Messagef(format, args...))
 }
 
 func (f *findings) warn(at *yamldoc.Node, format string, args ...any) {
-	f.warnings = append(f.warnings, at.At()+": "+fmt.Sprintf(format, args...))
+	f.warnings = append(f.warnings, at.Messagef(format, args...))
 }
 
 // failedLines returns the positions of the mistakes so far, in the form of yamldoc.Node.At.
 func (f *findings) failedLines() map[string]bool {
 	lines := map[string]bool{}
 	for _, message := range f.mistakes {
-		file, line := positionOf(message)
-		lines[file+":"+strconv.Itoa(line)] = true
+		lines[message.File+":"+strconv.Itoa(message.Line)] = true
 	}
 
 	return lines
 }
 
-var leadingPosition = regexp.MustCompile(`^(.*?):(\d+): `)
-
-func positionOf(message string) (file string, line int) {
-	found := leadingPosition.FindStringSubmatch(message)
-	if found == nil {
-		return "", 0
-	}
-
-	line, _ = strconv.Atoi(found[2]) // it has only digits
-	return found[1], line
-}
-
-// sortByPosition sorts messages by file and line, and removes duplicates.
-func sortByPosition(messages []string) []string {
-	slices.SortFunc(messages, func(a, b string) int {
-		fileA, lineA := positionOf(a)
-		fileB, lineB := positionOf(b)
-		return cmp.Or(cmp.Compare(fileA, fileB), cmp.Compare(lineA, lineB), cmp.Compare(a, b))
+// sortByPosition returns the texts of messages, sorted by file and line and without duplicates.
+func sortByPosition(messages []yamldoc.Message) (texts []string) {
+	slices.SortFunc(messages, func(a, b yamldoc.Message) int {
+		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Text, b.Text))
 	})
 
-	return slices.Compact(messages)
+	for _, message := range messages {
+		texts = append(texts, message.Text)
+	}
+
+	return slices.Compact(texts)
 }

@@ -5,11 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
@@ -210,9 +208,6 @@ type failure struct {
 	templates []*template // that may have caused it
 }
 
-// instanceKey matches the end of a quoted name such as "site[shop]".
-var instanceKey = regexp.MustCompile(`\[[^]"]*]"`)
-
 // failuresOf locates the errors of an inspection.
 func (in *installation) failuresOf(result plan.Inspection) []failure {
 	app := in.app
@@ -226,9 +221,7 @@ func (in *installation) failuresOf(result plan.Inspection) []failure {
 		case e.Place != "":
 			all = append(all, app.failureIn(app.Node.Follow(e.Place), failedField(e), e.Part, e.Err))
 		default:
-			message := instanceKey.ReplaceAllString(e.Error(), `"`)
-			at := appyaml.Locate(app.Node, model.InvalidAt(e.Path, "%s", message), 0)
-			all = append(all, failure{err: e, at: at, templates: app.templates})
+			all = append(all, failure{err: e, at: app.Node.Follow(e.Path), templates: app.templates})
 		}
 	}
 
@@ -260,8 +253,8 @@ func (app *application) failureIn(item *yamldoc.Node, name, label string, err er
 		return failure{err: err, label: label, at: field, templates: app.templatesOf(item, name)}
 	}
 
-	// The message may still mention the field.
-	at := cmp.Or(appyaml.MentionedField(item, err.Error()), item)
+	// Validation names one field, but the templates in the others may have contributed.
+	at := item.Follow(model.FieldAtFault(err))
 	templates := slices.DeleteFunc(app.templatesOf(item, ""), func(t *template) bool { return t.file != "" })
 	return failure{err: err, label: label, at: at, templates: templates}
 }

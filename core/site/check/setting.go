@@ -97,13 +97,11 @@ func (c *checker) checkApplication(app *application) {
 		return
 	}
 
-	if err := CheckTemplates(doc, app.contents()); err != nil {
-		at := app.Node
-		if invalid, ok := errors.AsType[*model.Error](err); ok {
-			at = appyaml.Locate(app.Node, invalid, 0)
-		}
-
-		c.fail(at, "%s: %s", app.Title(), appyaml.AsWritten(app.Node, err.Error()))
+	err := CheckTemplates(doc, app.contents())
+	if invalid, ok := errors.AsType[*model.Error](err); ok {
+		c.fail(appyaml.Locate(app.Node, invalid, 0), "%s: %s", app.Title(), appyaml.AsWritten(app.Node, invalid, 0))
+	} else if err != nil {
+		c.fail(app.Node, "%s: %v", app.Title(), err)
 	}
 }
 

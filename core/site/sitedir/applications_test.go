@@ -2,6 +2,7 @@ package sitedir
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -78,6 +79,31 @@ func TestMistakesInApplicationsNameTheirFileAndLine(t *testing.T) {
 	} {
 		if _, err := readSiteFiles(t, files); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
+
+func TestInvalidFieldIsReportedAtItsOwnLine(t *testing.T) {
+	t.Parallel()
+	const web = "applications/web.yaml"
+	const workflow = "workflows/w.yaml"
+
+	// In each text, the last line is at fault.
+	for text, file := range map[string]string{
+		"trees:\n- path: /a\n  mode: '644'\n  directoryMode: '9'":    web,
+		"files:\n- path: /a\n  content: x\n  risky:\n    timeout: 1": web,
+		"packages:\n- name: a\n  version: 'a b'":                     web,
+		"repositories:\n- name: a\n  location: nowhere":              web,
+		"lines:\n- path: /a\n  line: a\n  before: b\n  after: c":     web,
+		"parameters:\n- name: a\n  key: _a":                          web,
+		"hosts: '*'\nsteps:\n- reboot\n- run: soon\n  timeout: soon": workflow,
+		"hosts: '*'\nsteps: [reboot]\nschedule: never":               workflow,
+		"description: d\nwaves:\n  batch: '1'\n  soak: long":         "environments/e.yaml",
+		"gates:\n  windows:\n  - sat 02:00-06:00\n  - never":         "environments/e.yaml",
+	} {
+		want := fmt.Sprintf("%s:%d: ", file, 1+strings.Count(text, "\n"))
+		if _, err := readSiteFiles(t, map[string]string{file: text}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s\ngot %v, want it at %s", text, err, want)
 		}
 	}
 }

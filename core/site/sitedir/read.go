@@ -116,6 +116,7 @@ func ReadSitePartly(dir string, how SiteOptions) (*Site, error) {
 		return nil, cmp.Or(r.Err(), err)
 	}
 
+	r.tree.Mistakes = r.Messages()
 	return r.tree, r.Err()
 }
 
@@ -217,18 +218,9 @@ func (r *siteReader) reportStrays() {
 
 // addError adds the messages of an error about the object that n describes.
 func (r *siteReader) addError(n *yamldoc.Node, title string, err error) {
-	r.addLocatedError(n, title, err, func(n *yamldoc.Node, invalid *model.Error, i int) *yamldoc.Node {
-		return n.Locate(invalid.Messages[i])
-	})
-}
-
-// addLocatedError is like addError, and calls find for the position of each message.
-func (r *siteReader) addLocatedError(
-	n *yamldoc.Node, title string, err error, find func(n *yamldoc.Node, invalid *model.Error, i int) *yamldoc.Node,
-) {
 	if invalid, ok := errors.AsType[*model.Error](err); ok {
-		for i, message := range invalid.Messages {
-			r.Add(find(n, invalid, i), "%s: %s", title, appyaml.AsWritten(n, message))
+		for i := range invalid.Messages {
+			r.Add(appyaml.Locate(n, invalid, i), "%s: %s", title, appyaml.AsWritten(n, invalid, i))
 		}
 	} else if err != nil {
 		r.Add(n, "%s: %v", title, err)

@@ -2,6 +2,7 @@ package sitedir
 
 import (
 	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/slicesx"
 )
 
@@ -10,7 +11,8 @@ type Site struct {
 	*site.Tree
 	Dir          string
 	Lock         Lock
-	Declarations []Declaration // with each owner before its objects
+	Declarations []Declaration     // with each owner before its objects
+	Mistakes     []yamldoc.Message // what ReadSitePartly has found
 
 	ignored   []string        // files in the directory that describe nothing
 	warnings  []string        // about the password files in its trees

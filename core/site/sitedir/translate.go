@@ -13,7 +13,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/core/site"
@@ -528,11 +527,7 @@ func (r *siteReader) validate(top *yamldoc.Node, o *site.Object, n *yamldoc.Node
 		return
 	}
 
-	if o.Type.Name == "application" {
-		r.addLocatedError(n, o.Title(), validateObject(o, r.how), appyaml.Locate)
-	} else {
-		r.addError(n, o.Title(), validateObject(o, r.how))
-	}
+	r.addError(n, o.Title(), validateObject(o, r.how))
 }
 
 // validateObject runs the checks that the server would run on the object's document in isolation, and returns the first
@@ -545,8 +540,8 @@ func validateObject(o *site.Object, how SiteOptions) error {
 	}
 
 	// Parts of the document that would have no effect are mistakes too.
-	if unused := o.UnusedParts(); unused != nil {
-		return &model.Error{Code: model.Invalid, Messages: unused}
+	if unused := o.UnusedParts(); unused.Messages != nil {
+		return &unused
 	}
 
 	var errs []error
@@ -569,7 +564,7 @@ func validateObject(o *site.Object, how SiteOptions) error {
 	}
 
 	if err := validateWaves(o); err != nil {
-		errs = append(errs, model.Errorf(model.Invalid, "waves: %v", err))
+		errs = append(errs, model.InvalidAt(model.FieldAtFault(err), "waves: %v", err))
 	}
 
 	if err := cmp.Or(errs...); err != nil || !isApp || how.CheckTemplates == nil {

@@ -6,7 +6,7 @@
 package yamldoc
 
 import (
-	"regexp"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -169,32 +169,32 @@ func (n *Node) Find(text string) *Node {
 	return nil
 }
 
-// Follow returns the node at the path with which a message starts, such as files[1].mode. It skips the steps that don't
-// exist, so it returns n if the message starts with no path.
-func (n *Node) Follow(message string) *Node {
-	path := regexp.MustCompile(`^[A-Za-z]+(\[\d+\]|\.[A-Za-z]+)*`).FindString(message)
+// Follow returns the node at a path such as files[1].mode. If there is none, it returns the last node on the way.
+func (n *Node) Follow(path string) *Node {
 	for _, step := range strings.FieldsFunc(path, func(r rune) bool { return strings.ContainsRune(".[]", r) }) {
-		if i, err := strconv.Atoi(step); err == nil && i < len(n.Items) {
-			n = n.Items[i]
-		} else if n.Fields[step] != nil {
-			n = n.Fields[step]
+		next := n.Fields[step]
+		if i, err := strconv.Atoi(step); err == nil && i >= 0 && i < len(n.Items) {
+			next = n.Items[i]
 		}
+
+		if next == nil {
+			break
+		}
+
+		n = next
 	}
 
 	return n
 }
 
-// Locate returns the node within n that a validation message refers to, so that the message can be given a line number.
-// It is a heuristic: it follows the path at the start of the message, and then searches there for the first two strings
-// that the message quotes. If nothing matches, it returns n.
-func (n *Node) Locate(message string) *Node {
-	within := n.Follow(message)
-	best := within
-	for _, quoted := range regexp.MustCompile(`"([^"]+)"`).FindAllStringSubmatch(message, 2) {
-		if found := within.Find(quoted[1]); found != nil {
-			best = found
-		}
-	}
+// Message is a text about a line of a file.
+type Message struct {
+	File string
+	Line int
+	Text string // starts with the position, if there is one
+}
 
-	return best
+// Messagef returns a message about the position of n.
+func (n *Node) Messagef(format string, args ...any) Message {
+	return Message{File: n.File, Line: max(n.Line, 1), Text: n.At() + ": " + fmt.Sprintf(format, args...)}
 }

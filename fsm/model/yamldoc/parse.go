@@ -45,8 +45,7 @@ type Mistakes struct {
 	// CheckTag checks a value that has a tag such as !env. If it is nil, Check refuses all tags.
 	CheckTag func(n *Node, s *Shape, place string)
 
-	messages []string
-	line     int // of the first message
+	messages []Message
 	count    int
 	nodes    int  // read so far
 	isFull   bool // a limit was exceeded, so nothing more is read
@@ -55,16 +54,12 @@ type Mistakes struct {
 // Add records a mistake at the position of n.
 func (m *Mistakes) Add(n *Node, format string, args ...any) {
 	m.count++
-	if m.messages == nil {
-		m.line = max(n.Line, 1)
-	}
-
 	if m.hasEnough() {
 		return
 	}
 
-	if text := n.At() + ": " + fmt.Sprintf(format, args...); !slices.Contains(m.messages, text) {
-		m.messages = append(m.messages, text)
+	if message := n.Messagef(format, args...); !slices.Contains(m.messages, message) {
+		m.messages = append(m.messages, message)
 	}
 }
 
@@ -79,8 +74,16 @@ func (m *Mistakes) Err() error {
 		return nil
 	}
 
-	return &model.Error{Code: model.Invalid, Messages: m.messages, Line: m.line}
+	invalid := &model.Error{Code: model.Invalid, Line: m.messages[0].Line}
+	for _, message := range m.messages {
+		invalid.Messages = append(invalid.Messages, message.Text)
+	}
+
+	return invalid
 }
+
+// Messages returns the mistakes that Err lists, with their positions.
+func (m *Mistakes) Messages() []Message { return slices.Clone(m.messages) }
 
 // Parse returns the document of a file. After a syntax error it is null.
 func (m *Mistakes) Parse(file string, text []byte) *Node {
