@@ -345,7 +345,8 @@ func (j *judge) judgeDrift(h *host) {
 				row = agents.WithOutput(row)
 			}
 
-			subject, detail, _ := strings.Cut(row.Message, ": ")
+			subject := plan.ResourceTitle(row.Type, row.Title())
+			detail := strings.TrimPrefix(row.Message, subject+": ")
 			j.addRepair(h, failed(subject+" does not work on ", j.repairCommand(h, row.AppID, "drift reapply")), detail)
 		default:
 			j.addRepair(h, failed(what+" on ", j.repairCommand(h, row.AppID, "drift reapply")), "")

@@ -414,7 +414,7 @@ func (w World) Revert(
 	ro = delivery.NewRollout(tx, original.OrgID)
 	ro.Replaces = original.ID
 	ro.Reverts = true
-	ro.Title = "Revert: " + strings.TrimPrefix(original.Title, "Revert: ")
+	ro.Title = revertTitle(original.Title)
 	if err := markReverted(tx, *original, ro.ID); err != nil {
 		return nil, preview, err
 	}
@@ -457,8 +457,14 @@ func (w World) RevertRevision(
 	ro := delivery.NewRollout(tx, row.OrgID)
 	ro.Replaces = row.Rollout
 	ro.Reverts = true
-	ro.Title = "Revert: " + strings.TrimPrefix(row.Title, "Revert: ")
+	ro.Title = revertTitle(row.Title)
 	return ro, model.Plan{}, orchestrate.RevertRevisions(tx, ro, []string{row.ID}, waves)
+}
+
+// revertTitle returns the title for the revert of a change, which may be a revert itself.
+func revertTitle(title string) string {
+	const prefix = "Revert: "
+	return prefix + strings.TrimPrefix(title, prefix)
 }
 
 // markReverted stores a rollout as reverted by another one. The Runner then cancels its remaining hosts.
