@@ -138,7 +138,7 @@ func (ex *execution) release(ctx context.Context, call caller, s step, begun *jo
 	// Explain why a resource that is still in use was left in place.
 	if plan.InUse && ex.remarks < maxReleaseTexts {
 		ex.remarks++
-		r.Output = asJSON(resource.Output{Stdout: "stays: " + secrets.MaskText(plan.Detail)}, r)
+		r.Output = asJSON(resource.Output{Stdout: resourcetype.KeptPrefix + secrets.MaskText(plan.Detail)}, r)
 		r.Remarks.Kept = true
 	}
 

@@ -397,7 +397,7 @@ func (h RolloutHost) ErrorText() string {
 
 // HostEffects lists the tasks that have changed a machine. It is empty if the machine needed no change.
 type HostEffects struct {
-	Tasks []string `json:"tasks"`          // descriptions of the first tasks
+	Tasks []string `json:"tasks"`          // what the first tasks have done, such as "reloaded nginx"
 	More  int      `json:"more,omitempty"` // number of additional tasks
 }
 

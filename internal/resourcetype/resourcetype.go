@@ -68,6 +68,9 @@ func Get(name string) (Definition, bool) {
 	return slicesx.Find(definitions(), func(d Definition) bool { return d.Name == name })
 }
 
+// KeptPrefix precedes the reason in the output of a release that has left its resource in place.
+const KeptPrefix = "stays: "
+
 // Noun returns the word for one resource of any type: "link", "file", "plugin.motd".
 func Noun(name string) string {
 	if d, ok := Get(name); ok {

@@ -43,7 +43,7 @@ func UpgradeAgent(
 		Description: description,
 		Tasks: []model.Task{{
 			Description: description,
-			Type:        "agent",
+			Type:        plan.TypeAgent,
 			Resource:    "muster-agent",
 			Verb:        "upgrade",
 			// The agent decodes these arguments as a wire.Upgrade.

@@ -18,6 +18,7 @@ import (
 const (
 	typeExecutables = "executables"
 	typeMounts      = "mounts"
+	TypeAgent       = "agent" // of the task that upgrades the agent
 
 	VerbApply   = "apply"
 	verbAct     = "act"

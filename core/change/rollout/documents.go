@@ -549,9 +549,13 @@ func (v Viewer) effects(row *model.RolloutHostRow) *model.HostEffects {
 		}
 
 		for _, task := range lookup.WithTasks(v.State, change).Tasks {
-			description := effectOf(&task)
+			if !task.Changed {
+				continue
+			}
+
+			description := plan.DescribeEffect(&task)
 			switch {
-			case !task.Changed || slices.Contains(effects.Tasks, description):
+			case slices.Contains(effects.Tasks, description):
 			case len(effects.Tasks) < maxEffects:
 				effects.Tasks = append(effects.Tasks, description)
 			default:
@@ -561,19 +565,6 @@ func (v Viewer) effects(row *model.RolloutHostRow) *model.HostEffects {
 	}
 
 	return effects
-}
-
-// effectOf describes what a task has done. A release may have had to keep its resource, and its output then says why.
-func effectOf(task *model.Task) string {
-	if task.Type == model.TypeServices && task.Remarks.Restarted {
-		return "Restart " + task.Label()
-	}
-
-	if task.Verb == plan.VerbRelease && task.Remarks.Kept {
-		return fmt.Sprintf("Keep %s (%.300s)", task.Label(), strings.TrimPrefix(task.Output, "stays: "))
-	}
-
-	return task.Description
 }
 
 // turnReason returns why a pending host has not started, if nothing else is in its way.

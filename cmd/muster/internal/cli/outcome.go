@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 func fullHostName(h model.RolloutHost) string { return h.Environment + "/" + h.Host }
@@ -47,8 +46,7 @@ func workOutcome(h model.RolloutHost) string {
 		return "unchanged"
 	}
 
-	effects := slicesx.Map(h.Effects.Tasks, effectText)
-
+	effects := slices.Clone(h.Effects.Tasks)
 	if h.Effects.More > 0 {
 		effects = append(effects, fmt.Sprintf("and %d more", h.Effects.More))
 	}
@@ -58,41 +56,6 @@ func workOutcome(h model.RolloutHost) string {
 	}
 
 	return strings.Join(effects, ", ")
-}
-
-// effectText turns the description of a task into what the task has done, such as "reloaded nginx".
-func effectText(task string) string {
-	// The task has changed something, so its condition was true.
-	task, _, _ = strings.Cut(task, ", if ")
-	for _, condition := range []string{" if it runs", " if needed", " unless it ran before"} {
-		task = strings.TrimSuffix(task, condition)
-	}
-
-	for _, phrase := range [][2]string{
-		{"Update file ", "updated "},
-		{"Run file ", "ran "},
-		{"Install package ", "installed "},
-		{"Restart service ", "restarted "},
-		{"Reload service ", "reloaded "},
-		{"Start service ", "started "},
-		{"Stop service ", "stopped "},
-		{"Enable and start service ", "enabled and started "},
-		{"Stop and disable service ", "stopped and disabled "},
-		{"Disable but start service ", "disabled but started "},
-		{"Enable but stop service ", "enabled but stopped "},
-		{"Remove or restore ", "removed or restored "},
-		{"Remove ", "removed "},
-		{"Add ", "added "},
-		{"Keep service ", "kept "},
-		{"Keep ", "kept "},
-	} {
-		if object, ok := strings.CutPrefix(task, phrase[0]); ok {
-			return phrase[1] + object
-		}
-	}
-
-	verb, object, _ := strings.Cut(task, " ")
-	return strings.TrimSpace(pastTense(strings.ToLower(verb)) + " " + object)
 }
 
 // hostGroup is a set of hosts with the same outcome.

@@ -399,16 +399,3 @@ func TestPlanAndTimelineUsePlainWords(t *testing.T) {
 	e.ok("host reapply h00 --detach")
 	expectPrinted(e.shell, "host timeline h00", "reapplied host h00")
 }
-
-func TestEffectIsTheTaskInThePastTense(t *testing.T) {
-	for task, want := range map[string]string{
-		"Configure user ann":                   "configured user ann",
-		"Remove user ann":                      "removed user ann",
-		"Run command seed, if its check fails": "ran command seed",
-		"Run file /opt/setup":                  "ran /opt/setup",
-	} {
-		if got := effectText(task); got != want {
-			t.Errorf("%s: got %q, want %q", task, got, want)
-		}
-	}
-}
