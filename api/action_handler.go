@@ -281,8 +281,7 @@ func startAction(c *call, tx *state.Tx, at scope, req model.ActionRequest, hosts
 	}
 
 	warnOfSiteAction(c, tx, at, req.HostAction, hosts)
-	c.summary = "rollout " + c.rollout.ID + ": " + c.rollout.Title + auditedCommand(view, at, c.rollout, hosts)
-	c.summarizedRollout = c.rollout.ID
+	c.summarizeRollout(c.rollout.Title + auditedCommand(view, at, c.rollout, hosts))
 
 	// These reads only build the response, so they need not conflict with concurrent writes.
 	return c.rolloutViewer(tx.Untracked(), at).Describe(c.rollout), nil

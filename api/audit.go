@@ -20,13 +20,36 @@ import (
 // API's root. It does not store the record. The message is c.summary if the handler has set one, and is otherwise built
 // from the method and the path.
 func (c *call) record(at scope, object string) model.AuditRecord {
+	rec := c.recordWithMessage(at, object, c.summary)
+	if c.summary == "" {
+		rec.Verb = auditVerb(c)
+		if rec.Action == actionReapply {
+			rec.Verb = "reapply"
+		}
+
+		rec.Message = rec.Verb + " " + auditSubject(&rec)
+	} else {
+		rec.Verb = c.summarized.verb
+		rec.Title = c.summarized.title
+		rec.Started = c.summarized.rolloutID
+	}
+
+	// If the change needed an approval or was declared an emergency, c.gates.audited says so.
+	rec.AddNote(c.gates.audited)
+	return rec
+}
+
+// recordWithMessage is like record, but takes a message, which all views show as it is.
+func (c *call) recordWithMessage(at scope, object, message string) model.AuditRecord {
 	rec := model.AuditRecord{
-		Actor:   c.caller.name,
-		Kind:    model.ActorOpen,
-		Address: addressText(c),
-		Request: c.id,
-		Action:  c.route.Name,
-		Object:  object,
+		Actor:    c.caller.name,
+		Kind:     model.ActorOpen,
+		Address:  addressText(c),
+		Request:  c.id,
+		Action:   c.route.Name,
+		Object:   object,
+		Message:  message,
+		Approver: c.gates.approver,
 	}
 
 	switch {
@@ -45,24 +68,39 @@ func (c *call) record(at scope, object string) model.AuditRecord {
 		rec.HostID = at.host.ID
 	}
 
-	// A last segment such as /_clone names the action. It becomes the message's verb, so it is removed from the subject.
-	subject := trimOrganization(object)
-	if i := strings.LastIndex(subject, "/_"); i >= 0 && strings.HasSuffix(object, c.segments[len(c.segments)-1]) {
-		subject = subject[:i]
-	}
-
-	// This route has ComodIT's words in its path.
-	verb := auditVerb(c)
-	if c.route.Name == "host.compliance.rebuild" {
-		verb = "reapply"
-		subject = strings.TrimSuffix(subject, "/compliance")
-	}
-
-	// If the change needed an approval or was declared an emergency, c.gates.audited says so.
-	rec.Message = cmp.Or(c.summary, verb+" "+subject) + c.gates.audited
-	rec.Approver = c.gates.approver
-	rec.Started = c.summarizedRollout
 	return rec
+}
+
+// summarizedWork is the rollout or stored request that the summary of a request describes.
+type summarizedWork struct {
+	verb      string
+	title     string
+	rolloutID string
+}
+
+// summarizeRollout makes the audit record describe the rollout that the request has started.
+func (c *call) summarizeRollout(title string) {
+	c.summary = "rollout " + c.rollout.ID + ": " + title
+	c.summarized = summarizedWork{verb: "started", title: title, rolloutID: c.rollout.ID}
+}
+
+// actionReapply is the route that reapplies a host. It has ComodIT's words in its path.
+const actionReapply = "host.compliance.rebuild"
+
+// auditSubject returns the path, within the organization, of the object to which a record's verb applies. It returns ""
+// if the record has no verb, or has a title instead.
+func auditSubject(rec *model.AuditRecord) string {
+	if rec.Verb == "" || rec.Title != "" {
+		return ""
+	}
+
+	subject := trimOrganization(rec.Object)
+	if rec.Action == actionReapply {
+		return strings.TrimSuffix(subject, "/compliance/_rebuild")
+	}
+
+	// A last segment such as /_clone names the action, and has become the verb.
+	return strings.TrimSuffix(subject, "/_"+rec.Verb)
 }
 
 // auditVerb returns the word that describes the request in an audit message, such as "created".
@@ -210,9 +248,6 @@ const (
 // recordCommits limits the concurrent commits that record a read of the secrets of many organizations.
 const recordCommits = 8
 
-// verbReadSecrets starts the message of a record about a read.
-const verbReadSecrets = "read secrets of"
-
 // auditSecretRead records that the caller is reading the secrets of object. The record goes to the log of the
 // organization in c.at, or to each log in c.secretsOf if the response covers several. It returns Unavailable if the
 // record cannot be committed, and then the secrets must not be sent. The same applies to the Reauthenticate error for a
@@ -244,8 +279,8 @@ func (c *call) auditSecretRead(object string) error {
 	ctx, cancel := context.WithTimeout(c.req.Context(), timeout)
 	defer cancel()
 
-	rec := c.record(c.at, object)
-	rec.Message = verbReadSecrets + " " + trimOrganization(object)
+	rec := c.recordWithMessage(c.at, object, "read secrets of "+trimOrganization(object))
+	rec.Verb = "read"
 
 	// The records for many organizations may not fit in one commit, so they are written in batches.
 	var commits errgroup.Group

@@ -135,10 +135,10 @@ func asInstaller(c *call, message string, write func(tx *state.Tx, i *model.Mach
 			return err
 		}
 
-		rec := c.record(scope{host: host}, "hosts/"+host.Name+"/instance")
+		rec := c.recordWithMessage(scope{host: host}, "hosts/"+host.Name+"/instance",
+			"installer of "+host.Name+": "+message)
 		rec.EnvID = host.EnvID()
 		rec.Read = c.isRead()
-		rec.Message = "installer of " + host.Name + ": " + message
 		return notify.Audit(tx, i.OrgID, rec)
 	})
 }

@@ -459,6 +459,7 @@ func storeHeldWriteOnce(c *call, tx *state.Tx, held *heldError) (reply, error) {
 	c.alsoFollowed = nil
 	c.showsSecret = false
 	c.summary = "stored request " + stored.ID + ", which has not run yet: " + stored.Description
+	c.summarized = summarizedWork{verb: "requested", title: stored.Description}
 
 	// Untracked reads cause no conflicts, which is right for reads that only build the response.
 	response, err := encode(http.StatusAccepted, describeRequest(c, tx.Untracked(), held.at, stored))

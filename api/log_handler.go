@@ -395,6 +395,10 @@ func (s logFilter) doc(q *logQuery, l state.LogRecord, rec model.AuditRecord) sp
 		Changes:      []spec.AuditChange{},
 		More:         rec.More,
 		Queued:       rec.Queued,
+		Verb:         rec.Verb,
+		Subject:      auditSubject(&rec),
+		Title:        rec.Title,
+		Note:         rec.Note,
 	}
 
 	if s.address {

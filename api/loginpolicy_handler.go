@@ -173,8 +173,8 @@ func verifyCode(c *call, _ *state.View, _ scope, doc spec.TOTPCode) (any, error)
 // commitLogin commits a transaction in which the caller proves their identity to Muster itself, with its audit record.
 // authenticate returns the session concerned. If the caller uses an emergency account, it also sends the alerts.
 func commitLogin(c *call, authenticate func(tx *state.Tx) (*model.SessionRow, error)) error {
-	alert := c.record(scope{}, "users/"+c.caller.name)
-	alert.Message = fmt.Sprintf("the emergency account %s was used from %s", c.caller.name, addressText(c))
+	alert := c.recordWithMessage(scope{}, "users/"+c.caller.name,
+		fmt.Sprintf("the emergency account %s was used from %s", c.caller.name, addressText(c)))
 
 	alertAdmins := false
 	err := c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) error {

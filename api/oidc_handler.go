@@ -291,11 +291,10 @@ func completeLogin(c *call, who auth.Subject, flow auth.Flow) (token string, err
 		}
 
 		// The request itself has no credentials, so name the user in the record explicitly.
-		rec := c.record(scope{}, "users/"+user.Username)
+		rec := c.recordWithMessage(scope{}, "users/"+user.Username, "logged in by the OpenID provider")
 		rec.Actor = user.Username
 		rec.Kind = model.ActorUser
 		rec.Fullname = user.Fullname
-		rec.Message = "logged in by the OpenID provider"
 
 		// The empty organization id selects the cluster's audit log.
 		if err := notify.Audit(tx, "", rec); err != nil {

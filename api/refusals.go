@@ -127,8 +127,8 @@ func requestRefusal(c *call, r state.Reader, status int) (_ refusal, refused boo
 		object = model.CutText(model.PlainText(strings.Join(c.segments, "/")), maxRefusedPath)
 	}
 
-	out := refusal{record: c.record(scope{}, object), hidden: status == http.StatusNotFound}
-	out.record.Message = "was refused " + refusedOperation(c) + ": " + trimOrganization(object)
+	message := "was refused " + refusedOperation(c) + ": " + trimOrganization(object)
+	out := refusal{record: c.recordWithMessage(scope{}, object, message), hidden: status == http.StatusNotFound}
 	org, err := lookup.OrganizationByName(r, c.params["org"])
 	if err != nil || !isKnown {
 		return out, !out.hidden

@@ -45,8 +45,8 @@ type outcome struct {
 
 	// summary is the message of the audit record, for requests whose path does not say what they did.
 	summary string
-	// summarizedRollout is the ID of the rollout that the request has started, if summary describes it.
-	summarizedRollout string
+	// summarized is set if summary describes a rollout or a stored request.
+	summarized summarizedWork
 	// hostAction is the name of the action that the request runs on a selection, for the record of a refusal.
 	hostAction string
 	// refusedHosts are the hosts that the request's error concerns, for the same record.

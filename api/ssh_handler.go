@@ -215,8 +215,8 @@ func openHostSession(
 	// A shell can reveal any secret of the machine, so the session is audited as a read of secrets.
 	c.at = at
 	c.showsSecret = true
-	rec := c.record(at, strings.Join(c.segments, "/"))
-	rec.Message = fmt.Sprintf("asked for session %s as %s on %s/%s", row.ID, account, row.Environment, row.Host)
+	rec := c.recordWithMessage(at, strings.Join(c.segments, "/"),
+		fmt.Sprintf("asked for session %s as %s on %s/%s", row.ID, account, row.Environment, row.Host))
 
 	// Open calls audit in the transaction that stores the session.
 	audit := func(tx *state.Tx) error {

@@ -42,7 +42,7 @@ func tenantEndpoints() map[string]endpoint {
 					return nil, err
 				}
 
-				c.summary = "resumed organizations/" + org.Name
+				c.summary = "resumed organization " + org.Name
 				return nil, orchestrate.Resume(tx, org)
 			},
 		},
@@ -66,7 +66,7 @@ func suspend(c *call, tx *state.Tx, _ scope, doc model.Suspension) (any, error) 
 		return nil, err
 	}
 
-	c.summary = "suspended organizations/" + o.Name + ": " + doc.Reason
+	c.summary = "suspended organization " + o.Name + ": " + doc.Reason
 	return orchestrate.Suspend(tx, o, doc.Reason)
 }
 

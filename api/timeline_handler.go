@@ -292,11 +292,10 @@ func (t *timeline) addAudit() {
 
 // addAuditRecord adds the entry for an audit record. It must have only the changes that the caller may see.
 func (t *timeline) addAuditRecord(when time.Time, rec *model.AuditRecord) {
-	entry := spec.TimelineEntry{Kind: spec.TimelineEdit, Actor: rec.Actor, Message: readablePath(rec.Message)}
+	entry := spec.TimelineEntry{Kind: spec.TimelineEdit, Actor: rec.Actor, Message: describeAudit(rec)}
 	switch {
 	case rec.Refused > 0:
 		entry.Kind = spec.TimelineRefusal
-		entry.Message = rec.Message
 		t.add(when, entry)
 		return
 	case rec.Read:
@@ -304,8 +303,6 @@ func (t *timeline) addAuditRecord(when time.Time, rec *model.AuditRecord) {
 		endpoint := t.c.srv.endpoints[rec.Action]
 		isSession := rec.Action == "host.ssh.show" || rec.Action == "host.terminal.show"
 		if endpoint.need == model.PermShell && !isSession {
-			// The audit log says "secrets" because a file or a console may show some, not because it did.
-			entry.Message = strings.Replace(entry.Message, verbReadSecrets, "read", 1)
 			entry.Kind = spec.TimelineSession
 			t.add(when, entry)
 		}
@@ -317,7 +314,7 @@ func (t *timeline) addAuditRecord(when time.Time, rec *model.AuditRecord) {
 
 	entry.Rollout = t.causes[rec.Request]
 	if rec.Started != "" && rec.Started == entry.Rollout {
-		entry.Message = strings.TrimPrefix(rec.Message, "rollout "+entry.Rollout+": ")
+		entry.Message = cmp.Or(rec.Title+rec.Note, rec.Message)
 		if t.actions[entry.Rollout] {
 			t.addCommandLine(entry.Rollout, entry.Message)
 			return
@@ -361,18 +358,21 @@ func (t *timeline) addCommandLine(rolloutID, message string) {
 	}
 }
 
-// readablePath rewrites a message such as "updated environments/Prod/hosts/web1/settings/port" as "updated setting port
-// of host web1". It returns a message unchanged unless it is about an environment or a host.
-func readablePath(message string) string {
-	verb, object, ok := strings.Cut(message, " environments/")
-	if !ok || strings.Contains(verb, ":") {
-		return message
+// describeAudit returns the text of an audit record in a timeline, such as "updated setting port of host web1".
+func describeAudit(rec *model.AuditRecord) string {
+	subject := auditSubject(rec)
+	if subject == "" {
+		return rec.Message
 	}
 
-	object, suffix, hasSuffix := strings.Cut("environments/"+object, ": ")
+	return pastTense(rec.Verb) + " " + readablePath(subject) + rec.Note
+}
+
+// readablePath turns a path such as environments/Prod/hosts/web1/settings/port into "setting port of host web1".
+func readablePath(object string) string {
 	object, file, isFile := strings.Cut(object, "/instance/files/")
 	segments := strings.Split(object, "/")
-	if len(segments) > 3 && segments[2] == "hosts" {
+	if len(segments) > 3 && segments[0] == "environments" && segments[2] == "hosts" {
 		segments = segments[2:]
 	}
 
@@ -399,12 +399,7 @@ func readablePath(message string) string {
 	}
 
 	slices.Reverse(levels)
-	message = pastTense(verb) + " " + strings.Join(levels, " of ")
-	if hasSuffix {
-		message += ": " + suffix
-	}
-
-	return message
+	return strings.Join(levels, " of ")
 }
 
 // pastTense returns what an action in a host's path, such as _restart, has done. It returns other verbs unchanged.

@@ -45,8 +45,7 @@ func startSteps(c *call, tx *state.Tx, at scope, req rollout.RunRequest) (err er
 		return err
 	}
 
-	c.summary = "rollout " + c.rollout.ID + ": " + c.rollout.Title
-	c.summarizedRollout = c.rollout.ID
+	c.summarizeRollout(c.rollout.Title)
 	return nil
 }
 

@@ -22,6 +22,13 @@ type AuditLog struct {
 	Changes []AuditChange `json:"changes"`           // the objects that were written
 	More    int           `json:"more,omitempty"`    // number of additional changed objects
 	Queued  int           `json:"queued,omitempty"`  // changes of hosts that were queued or altered
+
+	// Verb says what was done to the subject, or to what the title names, such as created or restart. It is missing if
+	// only the message describes the record.
+	Verb    string `json:"verb,omitempty"`
+	Subject string `json:"subject,omitempty"` // path within the organization; missing if there is a title
+	Title   string `json:"title,omitempty"`   // of the rollout that was started, or of the request that was stored
+	Note    string `json:"note,omitempty"`    // the end of the message, such as "; emergency: outage"
 }
 
 // AuditChange is one object before and after a change.

@@ -76,6 +76,20 @@ type AuditRecord struct {
 	Approver string        `json:"approver,omitempty"` // who has approved the request, if anyone
 	// Started is the id of the rollout that the request has started, if the message describes that rollout.
 	Started string `json:"started,omitempty"`
+
+	// Verb, Title and Note are the facts in Message, for views that use their own words. Without a verb, views show
+	// Message as it is.
+	Verb  string `json:"verb,omitempty"`  // what was done to Object, or to what Title names: created, restart
+	Title string `json:"title,omitempty"` // of the rollout that was started, or of the request that was stored
+	Note  string `json:"note,omitempty"`  // see AddNote
+}
+
+// AddNote appends text, which starts with its punctuation, to the message and to every other wording of the record.
+func (a *AuditRecord) AddNote(text string) {
+	a.Message += text
+	if a.Verb != "" {
+		a.Note += text
+	}
 }
 
 // AuditChange is one object before and after.
@@ -106,6 +120,13 @@ func (a AuditRecord) Encode(maxBytes int) []byte {
 	// Start without any changes, and shorten the long strings if even that doesn't fit.
 	changes := a.Changes
 	a.Changes = nil
+	if len(ToJSON(a)) > maxBytes {
+		// These go first, because the message says the same.
+		a.Verb = ""
+		a.Title = ""
+		a.Note = ""
+	}
+
 	if len(ToJSON(a)) > maxBytes {
 		a.Object = cutText(a.Object, maxBytes/8)
 		a.Message = cutText(a.Message, maxBytes/8)

@@ -6,6 +6,14 @@ import (
 	"testing"
 )
 
+func TestLongTitleDoesNotShortenAnAuditMessage(t *testing.T) {
+	command := strings.Repeat("c", 5000)
+	got, err := DecodeAudit(AuditRecord{Message: command, Verb: "started", Title: command}.Encode(8 << 10))
+	if err != nil || got.Message != command || got.Verb != "" {
+		t.Errorf("got a message of %d bytes, the verb %q and the error %v", len(got.Message), got.Verb, err)
+	}
+}
+
 func TestAuditRecordLeavesOutWhatDoesNotFit(t *testing.T) {
 	long := json.RawMessage(`"` + strings.Repeat("x", 400) + `"`)
 	rec := AuditRecord{Actor: "ann", Message: strings.Repeat("m", 5000)}

@@ -140,7 +140,7 @@ func TestNewKeyIsShownOnceAndAudited(t *testing.T) {
 	inspect(p, "organization")
 
 	p.Visit("{O}/audit")
-	p.See("applicationkeys.create")
+	p.See("applicationkeys.create", "Created API key")
 	p.Fill("Filter records", "action:organizations.update")
 	p.Gone("applicationkeys.create")
 	p.Click("css:.record summary")

@@ -38,7 +38,7 @@ func Audit(tx *state.Tx, orgID string, rec model.AuditRecord) error {
 
 	// The path of a request for several settings does not say which ones it changed, so name them.
 	if strings.HasSuffix(rec.Object, "/settings") {
-		rec.Message += settingKeys(&rec)
+		rec.AddNote(settingKeys(&rec))
 	}
 
 	cause := model.Cause{Request: rec.Request, Message: rec.Message, EnvID: rec.EnvID, HostID: rec.HostID}
@@ -49,7 +49,7 @@ func Audit(tx *state.Tx, orgID string, rec model.AuditRecord) error {
 	// A rollout's health check runs as root on the hosts, so it is audited like a command.
 	for _, rollout := range state.Created[model.RolloutRow](tx) {
 		if rollout.Waves.Check != "" {
-			rec.Message += "; check: " + rollout.Waves.Check
+			rec.AddNote("; check: " + rollout.Waves.Check)
 		}
 	}
 

@@ -74,9 +74,14 @@ async (load) => {
     ],
   );
 
-  check(() => ui.describeRecord("created environments/Prod/settings/port"), ["created setting", "port", "in Prod"]);
-  check(() => ui.describeRecord("reapply environments/Prod/hosts/content/drift"), ["reapplied host", "content", "in Prod"]);
-  check(() => ui.describeRecord("created environments/Prod/hosts/a/applications/web"), ["installed", "web", "on a"]);
+  const described = (verb, subject, rest) => ui.describeRecord({ message: "other words", verb, subject, ...rest });
+  check(() => described("created", "environments/Prod/settings/port"), ["created setting", "port", "in Prod"]);
+  check(() => described("reapply", "environments/Prod/hosts/content/drift"), ["reapplied host", "content", "in Prod"]);
+  check(() => described("created", "environments/Prod/hosts/a/applications/web"), ["installed", "web", "on a"]);
+  const run = { title: "Workflow w", object: "organizations/o/workflows/w/_run", note: "; check: true" };
+  check(() => described("started", undefined, run), ["ran workflow", "w; check: true"]);
+  check(() => described("requested", undefined, run), ["requested", "Workflow w; check: true"]);
+  check(() => ui.describeRecord({ message: "shared a/b with c" }), ["shared a/b with c"]);
   check(() => ui.inWords("reapply applications/web/files/site on a"), "Reapply file site of web on a");
   check(() => ["Mozilla/5.0 (X11; Linux) Chrome/1 Safari/2", "muster login"].map(ui.clientName), ["Chrome on Linux", "muster login"]);
   const settingURL = (level) => ui.resultURL({ type: "setting", name: "k", path: `/organizations/a${level}/settings/k` });

@@ -19,6 +19,7 @@ const pastTense = {
   clone: "cloned",
   reapply: "reapplied",
   pause: "paused",
+  read: "read secrets of",
   restart: "restarted",
   resume: "resumed",
   retry: "retried",
@@ -32,30 +33,33 @@ const pastTense = {
 const phrases = { "set the machine": "provisioned the machine", "set file": "edited file" };
 const phrasesOnHosts = { "created application": "installed", "deleted application": "uninstalled" };
 
-/**
- * describeRecord turns "created environments/Prod/settings/port" into ["created setting", "port", "in Prod"]. Other
- * messages stay.
- */
-export function describeRecord(message) {
-  if (message === "code login/code") return ["signed in with a link"];
-  const [, host, file] =
-    message.match(/^read secrets of environments\/[^/]+\/hosts\/([^/]+)\/instance\/files(\/.*)$/) ?? [];
-  if (file) return ["read file", file, `on ${host}`];
-  const [, request] = message.match(/^stored request \w+, which has not run yet: (.*)$/) ?? [];
-  if (request) return ["requested", request];
-  const [, workflow] = message.match(/^rollout \w+: Workflow (.*)$/) ?? [];
-  if (workflow) return ["ran workflow", workflow];
-  const [, verb, path] = message.match(/^(read secrets of|[a-z_]+) ([a-z]+\/.*)$/) ?? [];
-  const [, title] = message.match(/^rollout \w+: (.*)$/) ?? [];
-  if (!path) return title ? ["started", title] : [message];
+/** describeRecord turns an audit record into words, such as ["created setting", "port", "in Prod"]. */
+export function describeRecord(record) {
+  if (!record.verb) return [record.message];
+  if (record.action === "login.code") return ["signed in with a link"];
+  const words = record.title ? describeWork(record) : describeSubject(record);
+  if (!words) return [record.message];
+  words[words.findLastIndex(Boolean)] += record.note ?? "";
+  return words;
+}
+
+function describeWork({ verb, title, object }) {
+  const [, workflow] = object.match(/\/(?:workflows|orchestrations)\/([^/]+)\/_run$/) ?? [];
+  return workflow && verb === "started" ? ["ran workflow", workflow] : [verb, title];
+}
+
+function describeSubject({ verb, subject, read }) {
+  if (!subject?.includes("/")) return undefined;
+  const [, host, file] = subject.match(/^environments\/[^/]+\/hosts\/([^/]+)\/instance\/files(\/.*)$/) ?? [];
+  if (file && read) return ["read file", file, `on ${host}`];
   const levels = [];
-  for (const parts = path.split("/"); parts.length > 0;) {
+  for (const parts = subject.split("/"); parts.length > 0;) {
     const type = parts.shift();
     const single = ["instance", "machine", "platform", "distribution"].includes(type);
     if (!["compliance", "drift", "inventory", "content"].includes(type))
       levels.push({ type, name: single ? undefined : parts.shift() });
   }
-  if (levels.length === 0) return [message];
+  if (levels.length === 0) return undefined;
   const { type, name } = levels.pop();
   const noun = nouns[type] ?? (name ? type.replace(/s$/, "") : type);
   const owner = levels.find((level) => level.type === "hosts") ?? levels.findLast((level) => level.name);
@@ -75,7 +79,7 @@ export function Activity({ org }) {
   ).data?.items;
   const audit = orgURL(org, "audit");
   const entry = (record) => {
-    const [what, name, place] = describeRecord(record.message);
+    const [what, name, place] = describeRecord(record);
     return html`
       <li key=${record.cursor}>
         <${Time} value=${record.timestamp} form="clock" />

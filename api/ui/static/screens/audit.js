@@ -57,7 +57,7 @@ const ChangedObject = ({ action, object, fields, cut }) => html`
 function Record({ record }) {
   const [open, setOpen] = useState(false);
   const { object, address, request, queued, more } = record;
-  const [what, name, place] = describeRecord(record.message);
+  const [what, name, place] = describeRecord(record);
   const facts = {
     Message: record.message,
     Object: object,

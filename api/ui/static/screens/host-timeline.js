@@ -4,15 +4,12 @@ import { changeKind, inWords } from "../fleet.js";
 import { useData } from "../live.js";
 import { hostURL, orgURL, param, urlWith } from "../router.js";
 import { sentence } from "../text.js";
-import { describeRecord } from "../parts/activity.js";
 import { List } from "../parts/list.js";
 import { EmptyState } from "../parts/page.js";
 import { Status } from "../parts/status.js";
 import { Time } from "../parts/time.js";
 
 const limit = 500;
-
-const describe = ({ kind, message }) => inWords(kind === "edit" ? describeRecord(message).join(" ") : message);
 
 function Result({ result }) {
   const state = result === "done" ? "succeeded" : result;
@@ -50,7 +47,7 @@ export default function HostTimeline({ org, env, host, path, id = "", historyOnl
       cell: (row) => html`<${Time} value=${row.time} form="clock" />`,
     },
     { title: "Kind", class: "muted optional", width: 108, facet: true, value: (row) => sentence(row.kind) },
-    { title: "What happened", key: "text", class: "prose-cell", value: describe, href },
+    { title: "What happened", key: "text", class: "prose-cell", value: (row) => inWords(row.message), href },
     { title: "Result", width: 116, value: (row) => row.result, cell: Result },
     { title: "By", class: "muted truncate optional", width: 120, facet: true, value: (row) => row.actor },
   ];
