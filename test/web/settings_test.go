@@ -137,6 +137,8 @@ func TestLevelsAreAddedEditedAndDeleted(t *testing.T) {
 	p.Gone("3.10")
 
 	p.Click("Add environment")
+	p.Fill("Name", "..")
+	p.Wait(`document.querySelector("dialog .entry:has([aria-invalid=true])")?.innerText.includes("part of a URL")`)
 	p.Fill("Name", "Staging")
 	submitDialog(p)
 	p.See("Environment Staging")

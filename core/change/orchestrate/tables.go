@@ -192,7 +192,7 @@ func objectOptions[T any, P namedRow[T]](how storage) state.TableOptions[T] {
 			return err
 		}
 
-		return model.CheckName(t.Title, P(r).Base().Name)
+		return model.InField("name", model.CheckName(t.Title, P(r).Base().Name))
 	}
 
 	return o

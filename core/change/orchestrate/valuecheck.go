@@ -42,7 +42,7 @@ func (p *settingWriter) checkValue(r state.Reader, doc *model.Setting, skipValue
 	}
 
 	if err := p.checker.Check(schema, doc.Value); err != nil {
-		return model.Errorf(model.Invalid, "setting %q: the value does not match its schema: %v", doc.Key, err)
+		return model.InvalidAt("value", "setting %q: the value does not match its schema: %v", doc.Key, err)
 	}
 
 	return p.checkAgainstParameters(r, doc)
@@ -71,10 +71,10 @@ func (p *settingWriter) checkAgainstParameters(r state.Reader, doc *model.Settin
 			return nil
 		case p.owner.Level == model.LevelHost && !hostUses(r, p.owner, object.Base().ID):
 			// For a host's setting, name only objects that the host uses.
-			anonymousErr = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of any %s: %v",
+			anonymousErr = model.InvalidAt("value", "setting %q: the value does not match parameter %q of any %s: %v",
 				doc.Key, param.Name, object.Table(), err)
 		case namedErr == nil:
-			namedErr = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of %s %q: %v",
+			namedErr = model.InvalidAt("value", "setting %q: the value does not match parameter %q of %s %q: %v",
 				doc.Key, param.Name, object.Table(), object.Base().Name, err)
 		}
 	}

@@ -4,12 +4,14 @@ import { controls } from "./fields.js";
 
 const HINTS = { lines: "One per line.", json: "As JSON." };
 
+/** @typedef {{message: string, path: string}} FieldError */
+
 /**
  * The fields for a value with a JSON Schema. Parts of the value that the schema does not name are kept.
  * Our own words of a schema: `code` for a fixed-width font, `half` for half the width, `select` and `enumNames` for
  * choices, `numbered` to show the order of checked items, `clear` for the label of a button that removes an object.
- * Each message of the server in `errors` appears at the field that it names, else below the form.
- * @param {{schema: any, value: any, onChange: (value: any) => void, label?: string, errors?: string[]}} props
+ * Each of the server's `errors` appears at the field that its path leads to, or else below the form.
+ * @param {{schema: any, value: any, onChange: (value: any) => void, label?: string, errors?: FieldError[]}} props
  */
 export function SchemaForm(props) {
   return html`<div class="entries"><${Field} ...${props} /></div>`;
@@ -20,11 +22,11 @@ function Field({ schema, value, onChange, label = "", errors = [], required = fa
   const [touched, setTouched] = useState(false);
   const kind = fieldKind(schema, value);
   const own = fault(schema, value, required && touched);
-  const messages = own ? [own] : (errors ?? []);
+  const faults = own ? [{ message: own, path: "" }] : (errors ?? []);
   const help = toText(schema.description) || HINTS[kind];
   if (kind === "group" || kind === "table") {
     const parts = html`
-      <${kind === "group" ? Group : Items} schema=${schema} value=${value} onChange=${onChange} errors=${messages} />
+      <${kind === "group" ? Group : Items} schema=${schema} value=${value} onChange=${onChange} errors=${faults} />
     `;
     if (!label) return parts;
     return html`
@@ -49,7 +51,7 @@ function Field({ schema, value, onChange, label = "", errors = [], required = fa
   const attributes = {
     id,
     "aria-describedby": `${id}-notes`,
-    "aria-invalid": messages.length > 0,
+    "aria-invalid": faults.length > 0,
     "aria-required": required || undefined,
   };
   return html`
@@ -57,21 +59,22 @@ function Field({ schema, value, onChange, label = "", errors = [], required = fa
       <label for=${id}>${label}</label>
       <${controls[kind]} schema=${schema} value=${value} onChange=${change} label=${label} attributes=${attributes} />
       <div id="${id}-notes" class="entry-notes">
-        <${Faults} messages=${messages} />
+        <${Faults} errors=${faults} />
         ${help && html`<small>${help}</small>`}
       </div>
     </div>
   `;
 }
 
-function Faults({ messages }) {
-  return messages.map((message) => html`<small class="fault" role="alert">${message}</small>`);
+function Faults({ errors }) {
+  return errors.map(({ message }) => html`<small class="fault" role="alert">${message}</small>`);
 }
 
 function Group({ schema, value, onChange, errors }) {
   const keys = Object.keys(schema.properties);
-  const named = (message) => message.split(/[^\w.-]+/).find((word) => keys.includes(word));
-  const errorsOf = (key) => errors.filter((message) => named(message) === key);
+  // A form may show the fields of a nested object without the object, so any step of a path can match.
+  const keyOf = ({ path }) => path.split(/[.[\]]/).find((step) => keys.includes(step));
+  const errorsOf = (key) => errors.filter((error) => keyOf(error) === key);
   const field = (key) => {
     const part = schema.properties[key];
     return html`
@@ -101,7 +104,7 @@ function Group({ schema, value, onChange, errors }) {
       </details>
     `
   }
-  <${Faults} messages=${errorsOf(undefined)} />`;
+  <${Faults} errors=${errorsOf(undefined)} />`;
 }
 
 /** A list of objects, each named by the property that is marked with `index`. */
@@ -133,5 +136,5 @@ function Items({ schema, value, onChange, errors }) {
   <div>
     <button type="button" class="btn s" onClick=${() => onChange([...items, {}])}>Add ${noun.toLowerCase()}</button>
   </div>
-  <${Faults} messages=${errors} />`;
+  <${Faults} errors=${errors} />`;
 }

@@ -120,7 +120,9 @@ export function WriteForm({
     submit();
   };
 
-  const atFields = fields && (failure ?? error)?.status === 400 ? (failure ?? error).messages : undefined;
+  const problem = failure ?? error;
+  const withPath = (message, i) => ({ message, path: problem.paths[i] ?? "" });
+  const atFields = fields && problem?.status === 400 ? problem.messages.map(withPath) : undefined;
   const waits = plan?.gates?.length > 0;
   const offersWaves =
     (!noWaves && plan && affectedHosts(plan) > (checked ? 0 : 1)) || waits || Object.keys(waves).length > 0;
@@ -144,7 +146,7 @@ export function WriteForm({
             : html`<${Plan} plan=${plan && { ...plan, ...(known?.hosts && plan.hosts.length > 0 ? {} : known) }} />`
         }
       </div>
-      <${ErrorMessage} error=${!atFields && (failure ?? error)} />
+      <${ErrorMessage} error=${!atFields && problem} />
       ${
         offersWaves &&
         html`<${Waves} waves=${waves} planned=${plan?.waves} gated=${gated} noWaves=${noWaves} onChange=${setWaves} />`
