@@ -270,8 +270,8 @@ func TestRulesCreateNoContextsOrBudgetsOfTheirOwn(t *testing.T) {
 			return err
 		}
 
-		// Only the command line fetches from Git and checks a directory.
-		if under(filepath.ToSlash(path), "../../core/site/sitedir/gitsource.go", "../../core/site/check") {
+		// Only the command line runs Git and checks a directory.
+		if under(filepath.ToSlash(path), "../../core/site/sitedir", "../../core/site/check") {
 			return nil
 		}
 

@@ -27,7 +27,7 @@ type Report struct {
 // Check reads the site in dir without its secrets, and returns everything that is wrong with it. It returns an error
 // only if the site can't be read, or if ctx ends.
 func Check(ctx context.Context, dir string) (Report, error) {
-	tree, err := sitedir.ReadSitePartly(dir, sitedir.SiteOptions{})
+	tree, err := sitedir.ReadSitePartly(dir, sitedir.SiteOptions{Trust: sitedir.Untrusted})
 	report := Report{Tree: tree}
 	if invalid, ok := errors.AsType[*model.Error](err); ok {
 		report.Mistakes = invalid.Messages

@@ -126,7 +126,7 @@ func (r *siteReader) readSource(name string) (file string, content []byte, err e
 		return file, nil, fmt.Errorf("%s would be an application itself: move it to a subdirectory, or rename it", file)
 	}
 
-	content, err = r.includedFile(name, maxContent)
+	content, err = r.publicFile(name, maxContent)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = appyaml.MissingSource(file)
 	}
@@ -141,6 +141,20 @@ func (r *siteReader) includedFile(name string, limit int64) ([]byte, error) {
 	}
 
 	return r.file(name, limit)
+}
+
+// publicFile is like includedFile for content that isn't encrypted. Even a trusted site can't name an ignored file.
+func (r *siteReader) publicFile(name string, limit int64) ([]byte, error) {
+	content, err := r.includedFile(name, limit)
+	if err != nil {
+		return nil, err
+	}
+
+	if err := r.checkPublic(name); err != nil {
+		return nil, err
+	}
+
+	return content, nil
 }
 
 // shortenApplication returns an application's document in a site with short forms.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
@@ -30,21 +29,28 @@ const maxBases = 500
 type Checkout struct {
 	// Source describes the checked-out commit. It is empty unless Git tracks the site.
 	Source model.SiteSource
-	dir    string
+
+	dir        string
+	repository *repository // nil if there is none
 }
 
 // OpenCheckout returns the checkout in a site's directory. If git is not installed, it treats the directory as one that
 // Git does not track. It returns an error if git fails in a repository.
 func OpenCheckout(ctx context.Context, dir string) (*Checkout, error) {
+	resolved, err := realPath(dir)
+	if err != nil {
+		return nil, err
+	}
+
 	c := &Checkout{dir: dir}
+	c.repository, err = findRepository(ctx, resolved)
+	if isOwnershipError(err) {
+		return nil, err
+	}
 
 	// The directory may be an untracked or ignored part of an unrelated repository.
 	if _, err := c.git(ctx, "cat-file", "-e", "HEAD:./"+SiteFile); err != nil {
-		if strings.Contains(err.Error(), "safe.directory") {
-			return nil, err
-		}
-
-		return c, nil
+		return c, nil //nolint:nilerr // a site need not be in Git
 	}
 
 	head, err := c.git(ctx, "log", "-1", "--no-show-signature", "--format=%H%x00%an%x00%s")
@@ -78,20 +84,11 @@ func (c *Checkout) changes(ctx context.Context, excluded ...string) (string, err
 
 // git runs git in the directory, and returns its output without surrounding white space.
 func (c *Checkout) git(ctx context.Context, args ...string) (string, error) {
-	return runGit(ctx, c.dir, nil, args...)
-}
-
-// runGit is like Checkout.git, in any directory and with additional environment variables.
-func runGit(ctx context.Context, dir string, variables []string, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, "git", append([]string{"--no-optional-locks"}, args...)...)
-	cmd.Dir = dir
-	cmd.Env = append(cmd.Environ(), variables...)
-	out, err := cmd.Output()
-	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
-		return "", fmt.Errorf("git %s: %w: %s", args[0], err, strings.TrimSpace(string(failed.Stderr)))
+	if c.repository == nil {
+		return "", fmt.Errorf("%s is not in a Git repository", c.dir)
 	}
 
-	return strings.TrimSpace(string(out)), err
+	return c.repository.text(ctx, args...)
 }
 
 // CheckIncludes returns a Conflict error unless the directory includes the changes of last, the last apply of the named
@@ -151,19 +148,15 @@ func (c *Checkout) Extract(ctx context.Context, commit, dir string) (string, err
 		return "", err
 	}
 
-	top, err := c.git(ctx, "rev-parse", "--show-toplevel")
-	if err != nil {
-		return "", err
-	}
-
 	// Unlike git archive, this neither omits nor rewrites files because of their attributes.
 	site := filepath.Join(dir, "site")
-	index := []string{"GIT_INDEX_FILE=" + filepath.Join(dir, "index")}
-	if _, err := runGit(ctx, top, index, "read-tree", tree); err != nil {
+	top := c.repository.in(c.repository.top)
+	top.variables = []string{"GIT_INDEX_FILE=" + filepath.Join(dir, "index")}
+	if _, err := top.text(ctx, "read-tree", tree); err != nil {
 		return "", err
 	}
 
-	_, err = runGit(ctx, top, index, "checkout-index", "--all", "--prefix="+site+"/")
+	_, err = top.text(ctx, "checkout-index", "--all", "--prefix="+site+"/")
 	return site, err
 }
 

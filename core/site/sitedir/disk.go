@@ -26,6 +26,7 @@ const (
 type reader struct {
 	root    *os.Root
 	dir     string
+	guard   *guard
 	layout  archive.Layout
 	tree    *Site
 	bytes   int64
@@ -139,7 +140,23 @@ func isForeign(name string) bool {
 	return slices.Contains([]string{".git", ".gitkeep", ".gitignore", ".gitattributes", ".DS_Store", ".svn"}, name)
 }
 
-// file reads a regular file.
+// isGuarded reports whether every file must pass checkPublic.
+func (r *reader) isGuarded() bool { return r.guard.trust != Trusted && !r.isCommit }
+
+// checkPublic returns an error unless the content of an existing file may appear in a plan.
+func (r *reader) checkPublic(name string) error {
+	if r.isCommit {
+		return nil
+	}
+
+	if err := r.guard.checkPublic(name); err != nil {
+		return r.errorf(name, "%s", err)
+	}
+
+	return nil
+}
+
+// file reads a regular file. Apart from trees, all content that can be printed must come from here.
 func (r *reader) file(name string, limit int64) ([]byte, error) {
 	info, err := r.root.Lstat(name)
 	if err != nil {
@@ -148,6 +165,12 @@ func (r *reader) file(name string, limit int64) ([]byte, error) {
 
 	if !info.Mode().IsRegular() {
 		return nil, r.errorf(name, "this must be a plain file, not a %s", describeMode(info.Mode()))
+	}
+
+	if r.isGuarded() {
+		if err := r.checkPublic(name); err != nil {
+			return nil, err
+		}
 	}
 
 	r.bytes += info.Size()

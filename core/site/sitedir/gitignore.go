@@ -1,10 +1,11 @@
 package sitedir
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
@@ -22,12 +23,8 @@ type listing struct {
 // listDirectory lists the directory name below base, and asks Git what it ignores there. If base belongs to no
 // repository, the .gitignore files from base downward still count.
 func listDirectory(base, name string) (*listing, error) {
-	base, err := filepath.Abs(base)
+	base, err := realPath(base)
 	if err != nil {
-		return nil, err
-	}
-
-	if base, err = filepath.EvalSymlinks(base); err != nil {
 		return nil, err
 	}
 
@@ -81,64 +78,75 @@ func (l *listing) walk() map[string][]string {
 	return byRepository
 }
 
-// isRepository reports whether dir is the top of a clone or of a submodule.
-func isRepository(dir string) bool {
-	return isFile(filepath.Join(dir, ".git")) || isFile(filepath.Join(dir, ".git", "HEAD"))
-}
-
-func isFile(name string) bool {
-	info, err := os.Stat(name)
-	return err == nil && info.Mode().IsRegular()
-}
-
 // askGit returns the names below dir that Git ignores. See listDirectory for base.
-func askGit(base, dir string, names []string) ([]string, error) {
-	hasRules := slices.ContainsFunc(names, func(name string) bool { return path.Base(name) == ".gitignore" })
-	top := dir
-	for ; !isRepository(top) && top != filepath.Dir(top); top = filepath.Dir(top) {
-		hasRules = hasRules || isFile(filepath.Join(top, ".gitignore"))
-	}
-
-	if isRepository(top) {
-		// A repository that ignores all of base only happens to be around it, as one for a home directory may be.
-		if len(top) >= len(base) {
-			return checkIgnore(dir, names)
-		}
-
-		if ignored, _ := checkIgnore(filepath.Dir(base), []string{filepath.Base(base)}); len(ignored) == 0 {
-			return checkIgnore(dir, names)
-		}
-	}
-
-	if !hasRules {
-		return nil, nil
-	}
-
-	empty, err := os.MkdirTemp("", "muster-git-")
+func askGit(base, dir string, names []string) (ignored []string, err error) {
+	found, err := siteRepository(base, dir)
 	if err != nil {
 		return nil, err
 	}
 
-	defer os.RemoveAll(empty)
-
-	if _, err := gitOutput(exec.Command("git", "init", "--bare", "--template=", empty)); err != nil {
-		return nil, err
+	if found != nil {
+		return found.checkIgnore(names)
 	}
 
-	return checkIgnore(dir, names, "--git-dir", empty, "--work-tree", base)
-}
-
-// checkIgnore runs git check-ignore in dir, with additional options for git. A file that Git tracks is never ignored.
-func checkIgnore(dir string, names []string, options ...string) ([]string, error) {
-	cmd := exec.Command("git", append(options, "-c", "core.fsmonitor=false", "check-ignore", "--stdin", "-z")...)
-	cmd.Dir = dir
-
-	// Without ./, a colon at the start of a name would have a special meaning.
-	cmd.Stdin = strings.NewReader("./" + strings.Join(names, "\x00./") + "\x00")
-	out, err := gitOutput(cmd)
-	if cmd.ProcessState.ExitCode() == 1 { // nothing is ignored
+	hasRules := slices.ContainsFunc(names, func(name string) bool { return path.Base(name) == ".gitignore" })
+	if !hasRules && !hasIgnoreFile(base, dir) {
 		return nil, nil
 	}
 
-	return strings.FieldsFunc(string(out), func(r rune) bool { return r == 0 }), err
+	err = withEmptyRepository(base, func(empty repository) error {
+		ignored, err = empty.in(dir).checkIgnore(names)
+		return err
+	})
+
+	return ignored, err
+}
+
+// siteRepository is like findRepository for a directory at or below base. A repository that ignores all of base
+// doesn't count. It only happens to be around it, as one for a home directory may be.
+func siteRepository(base, dir string) (*repository, error) {
+	found, err := findRepository(context.Background(), dir)
+	if found == nil || len(found.top) >= len(base) {
+		return found, err
+	}
+
+	// Git never ignores a directory with tracked files, so a branch can't disown its repository in this way.
+	if ignored, _ := found.in(filepath.Dir(base)).checkIgnore([]string{filepath.Base(base)}); len(ignored) > 0 {
+		return nil, nil
+	}
+
+	return found, nil
+}
+
+// hasIgnoreFile reports whether there is a .gitignore in dir, in base, or between them.
+func hasIgnoreFile(base, dir string) bool {
+	return isFile(filepath.Join(dir, ".gitignore")) || (len(dir) > len(base) && hasIgnoreFile(base, filepath.Dir(dir)))
+}
+
+// withEmptyRepository calls use with a temporary repository for the working tree in top, in which it tracks nothing.
+func withEmptyRepository(top string, use func(repository) error) error {
+	empty, err := os.MkdirTemp("", "muster-git-")
+	if err != nil {
+		return err
+	}
+
+	defer os.RemoveAll(empty)
+
+	if _, err := (repository{gitDir: empty}).run(context.Background(), "", "init", "--bare", "--template="); err != nil {
+		return err
+	}
+
+	return use(repository{gitDir: empty, top: top, dir: top})
+}
+
+// checkIgnore returns the names that Git ignores. A file that Git tracks is never ignored.
+func (r repository) checkIgnore(names []string) ([]string, error) {
+	// Without ./, a colon at the start of a name would have a special meaning.
+	input := "./" + strings.Join(names, "\x00./") + "\x00"
+	out, err := r.run(context.Background(), input, "check-ignore", "--stdin", "-z")
+	if failed, ok := errors.AsType[*gitError](err); ok && failed.ExitCode() == 1 { // nothing is ignored
+		return nil, nil
+	}
+
+	return splitNames(out), err
 }

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"net/url"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -20,7 +19,6 @@ import (
 
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // The keys with which a site takes an application from Git.
@@ -143,7 +141,7 @@ func (r *siteReader) fetchApplication(n *yamldoc.Node) (*yamldoc.Node, error) {
 		return nil, err
 	}
 
-	dir, err := source.cached(r.how.CacheDir)
+	dir, err := source.cached(r.how.CacheDir, !r.guard.mayLogIn(source.url))
 	if err != nil {
 		return nil, err
 	}
@@ -221,7 +219,7 @@ func (s gitSource) shortCommit() string { return s.commit[:12] }
 
 // cached returns a directory whose subdirectory shortCommit has the application's files. It fetches them only if the
 // cache lacks them. See SiteOptions.CacheDir.
-func (s gitSource) cached(cache string) (string, error) {
+func (s gitSource) cached(cache string, isAnonymous bool) (string, error) {
 	if cache == "" {
 		var err error
 		if cache, err = os.UserCacheDir(); err != nil {
@@ -250,8 +248,13 @@ func (s gitSource) cached(cache string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), fetchTimeout)
 	defer cancel()
 
-	repository := bareRepository(filepath.Join(work, "repository"))
+	repository := bareRepository{repository{gitDir: "repository", dir: work, isAnonymous: isAnonymous}}
 	if err := repository.fetch(ctx, s); err != nil {
+		if isAnonymous {
+			err = fmt.Errorf("%w; this command uses your access only for the servers of the checkout's remotes: "+
+				"if you trust the URL, add it with git remote add", err)
+		}
+
 		return "", fmt.Errorf("cannot fetch commit %s from %s: %w", s.shortCommit(), s.url, err)
 	}
 
@@ -269,45 +272,23 @@ func (s gitSource) cached(cache string) (string, error) {
 	return "", err
 }
 
-// repositoryVariable matches the environment variables that describe the site's own repository in a Git hook.
-var repositoryVariable = pattern.Lazy(`^GIT_(DIR|WORK_TREE|COMMON_DIR|INDEX_FILE|OBJECT_DIRECTORY|` +
-	`ALTERNATE_OBJECT_DIRECTORIES|QUARANTINE_PATH|NAMESPACE)=`)
-
-// bareRepository is the directory of a temporary Git repository. Nothing is ever checked out from it, so no hook,
+// bareRepository is a temporary Git repository. Nothing is ever checked out from it, so no hook,
 // filter or submodule can take effect.
-type bareRepository string
+type bareRepository struct{ repository }
 
 // run runs git with some input, and returns its output.
 func (b bareRepository) run(ctx context.Context, input string, args ...string) ([]byte, error) {
+	protocols := gitProtocols()
+	if b.isAnonymous {
+		protocols = []string{"https", "http", "git"} // SSH would log in as the user, and file would read this machine
+	}
+
+	b.variables = []string{"GIT_TERMINAL_PROMPT=0", "GIT_ALLOW_PROTOCOL=" + strings.Join(protocols, ":")}
 	options := []string{
-		"--git-dir", string(b), "--literal-pathspecs", "--no-replace-objects",
-		"-c", "core.hooksPath=" + os.DevNull, "-c", "fetch.fsckObjects=true", "-c", "maintenance.auto=false",
+		"--literal-pathspecs", "--no-replace-objects", "-c", "fetch.fsckObjects=true", "-c", "maintenance.auto=false",
 	}
 
-	cmd := exec.CommandContext(ctx, "git", append(options, args...)...)
-	cmd.Stdin = strings.NewReader(input)
-	cmd.WaitDelay = time.Second
-	cmd.Env = append(cmd.Environ(), "GIT_TERMINAL_PROMPT=0", "GIT_ALLOW_PROTOCOL="+strings.Join(gitProtocols(), ":"))
-	return gitOutput(cmd)
-}
-
-// gitOutput runs git and returns its output. Inside a hook, it keeps git from using the hook's repository.
-func gitOutput(cmd *exec.Cmd) ([]byte, error) {
-	cmd.Env = slices.DeleteFunc(cmd.Environ(), repositoryVariable().MatchString)
-	out, err := cmd.Output()
-	if failed, ok := errors.AsType[*exec.ExitError](err); ok && len(failed.Stderr) > 0 {
-		return nil, errors.New(gitMessage(string(failed.Stderr)))
-	}
-
-	return out, err
-}
-
-// gitMessage returns git's error output as one line. It removes credentials and queries from URLs, because the user's
-// configuration can add them.
-func gitMessage(stderr string) string {
-	stderr = regexp.MustCompile(`://\S*@`).ReplaceAllString(stderr, "://")
-	stderr = regexp.MustCompile(`(://[^\s?]*)\?[^\s']*`).ReplaceAllString(stderr, "$1")
-	return fmt.Sprintf("%.500s", strings.Join(strings.Fields(stderr), " "))
+	return b.repository.run(ctx, input, append(options, args...)...)
 }
 
 // fetch creates the repository, and gets a commit.

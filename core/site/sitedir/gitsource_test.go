@@ -41,7 +41,7 @@ func newRepository(t *testing.T) (url, commit string) {
 		"-c user.name=a -c user.email=a@example.org commit -m Add", "rev-parse HEAD",
 	} {
 		var err error
-		if commit, err = runGit(t.Context(), dir, nil, strings.Fields(line)...); err != nil {
+		if commit, err = (repository{dir: dir}).text(t.Context(), strings.Fields(line)...); err != nil {
 			t.Fatal(err)
 		}
 	}

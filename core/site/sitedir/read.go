@@ -32,6 +32,8 @@ type SiteOptions struct {
 	Vault *Vault
 	// SOPS decrypts the files of !sops. If it is nil, !sops gives a mask.
 	SOPS *SOPS
+	// Trust limits which files and Git servers the site may use.
+	Trust Trust
 	// IsCommit means that the directory is a copy of a Git commit, so that none of its files count as ignored.
 	IsCommit bool
 	// CacheDir is the directory below which applications from Git are cached. The default is the user's cache directory.
@@ -68,6 +70,11 @@ func ReadSitePartly(dir string, how SiteOptions) (*Site, error) {
 
 	defer root.Close()
 
+	guard, err := newGuard(dir, how.Trust)
+	if err != nil {
+		return nil, model.Errorf(model.Invalid, "the directory cannot be read: %s", err)
+	}
+
 	r := &siteReader{
 		how:       how,
 		nodes:     map[*site.Object]*yamldoc.Node{},
@@ -76,6 +83,7 @@ func ReadSitePartly(dir string, how SiteOptions) (*Site, error) {
 		reader: reader{
 			root:     root,
 			dir:      dir,
+			guard:    guard,
 			layout:   archive.NewSiteLayout(),
 			tree:     &Site{Tree: &site.Tree{}, Dir: dir},
 			sources:  map[string]bool{},
@@ -116,6 +124,7 @@ func ReadSitePartly(dir string, how SiteOptions) (*Site, error) {
 		return nil, cmp.Or(r.Err(), err)
 	}
 
+	r.tree.warnings = append(r.tree.warnings, guard.warnings()...)
 	r.tree.Mistakes = r.Messages()
 	return r.tree, r.Err()
 }

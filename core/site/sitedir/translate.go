@@ -357,7 +357,7 @@ func (r *siteReader) publicText(n *yamldoc.Node) string {
 		return ""
 	}
 
-	content, err := r.includedFile(name, maxSecret)
+	content, err := r.publicFile(name, maxSecret)
 	if err != nil {
 		r.Add(n, "!text: %v", err)
 	} else if !utf8.Valid(content) {

@@ -3,6 +3,7 @@ package sitedir
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"path"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // trees reads the directory trees that an application deploys, from the trees/ subdirectory of its own directory. Each
@@ -58,13 +60,48 @@ func (r *reader) trees(o *site.Object, dir string) error {
 
 // readTree reads the application's tree with the given name from the directory or archive e, whose path is treePath.
 func (r *reader) readTree(o *site.Object, name, treePath string, e fs.DirEntry) (*filetree.Tree, error) {
+	if r.isGuarded() && !e.IsDir() {
+		if err := r.guard.checkPublic(treePath); err != nil {
+			return nil, err
+		}
+	}
+
 	if r.isCommit || !e.IsDir() {
 		return filetree.Read(r.root.FS(), treePath)
 	}
 
 	var app model.Application
 	_ = json.Unmarshal(model.ToJSON(o.Doc), &app) // validation reports mistakes later
-	return ReadWorkingCopy(r.dir, treePath, &app, name)
+	tree, err := ReadWorkingCopy(r.dir, treePath, &app, name)
+	if err != nil || !r.isGuarded() {
+		return tree, err
+	}
+
+	return r.withoutPrivateContent(tree, treePath)
+}
+
+// withoutPrivateContent masks the ignored files that a tree includes, so that the rest can still be checked. For
+// TrackedOnly it refuses them, because a plan would show the masks as differences.
+func (r *reader) withoutPrivateContent(tree *filetree.Tree, treePath string) (*filetree.Tree, error) {
+	public := &filetree.Tree{Entries: slices.Clone(tree.Entries), Contents: map[string][]byte{}, Passwords: tree.Passwords}
+	for i, e := range tree.Entries {
+		if !e.IsFile() {
+			continue
+		}
+
+		switch err := r.guard.checkPublic(path.Join(treePath, e.Path)); {
+		case err == nil:
+			public.Contents[e.Digest] = tree.Contents[e.Digest]
+		case r.guard.trust == TrackedOnly:
+			return nil, fmt.Errorf("%s: %w; for a branch that you trust, omit --no-secrets", e.Path, err)
+		default:
+			digest := state.Digest([]byte(archive.Mask))
+			public.Entries[i].Digest = digest
+			public.Contents[digest] = []byte(archive.Mask)
+		}
+	}
+
+	return public, nil
 }
 
 // includeIgnored sets "include" in an application's exported document to the paths that Git ignores in its trees, which

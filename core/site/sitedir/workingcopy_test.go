@@ -45,7 +45,7 @@ func git(t *testing.T, dir string, lines ...string) {
 	t.Helper()
 	for _, line := range lines {
 		args := strings.Fields("-c user.name=a -c user.email=a@example.org " + line)
-		if _, err := runGit(t.Context(), dir, nil, args...); err != nil {
+		if _, err := (repository{dir: dir}).text(t.Context(), args...); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -19,12 +19,13 @@ const (
 	readSecrets secretMode = iota
 	skipSecrets
 	readSecretsIfPermitted // only if the server lets the caller compare them
+	distrustSite           // like skipSecrets, for a branch that may try to reach secrets in other ways
 )
 
 func (s *session) secretModeOfPlan() secretMode {
 	switch {
 	case s.on("no-secrets"):
-		return skipSecrets
+		return distrustSite
 	case s.cmd.Flags().Changed("no-secrets"):
 		return readSecrets
 	}

@@ -7,7 +7,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/spf13/pflag"
@@ -92,10 +94,25 @@ func printOrSaveFiles(s *session, files map[string][]byte) error {
 			content = "(binary content: use --save)"
 		}
 
+		content = escapeControls(content)
 		if _, err := fmt.Fprintf(s.out.W, "==> %s <==\n%s\n", output.OneLine(path), content); err != nil {
 			return err
 		}
 	}
 
 	return nil
+}
+
+// escapeControls makes the characters visible with which a file could control a terminal, or hide its own lines.
+func escapeControls(text string) string {
+	var b strings.Builder
+	for _, r := range text {
+		if unicode.IsControl(r) && r != '\n' && r != '\t' {
+			b.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
+		} else {
+			b.WriteRune(r)
+		}
+	}
+
+	return b.String()
 }

@@ -99,6 +99,10 @@ func checkSite(s *session, isStrict bool) (check.Report, error) {
 // real hosts.
 func (s *session) readSite(dir string, secrets secretMode) (*sitedir.Site, error) {
 	how := sitedir.SiteOptions{CacheDir: s.env("XDG_CACHE_HOME"), CheckTemplates: check.CheckTemplates}
+	if secrets == distrustSite {
+		how.Trust = sitedir.TrackedOnly
+	}
+
 	if secrets == readSecrets {
 		s.vault = sitedir.NewVault(s.ctx, dir, output.IsTerminal(s.cmd.InOrStdin()))
 		s.sops = sitedir.NewSOPS(s.ctx)

@@ -86,7 +86,7 @@ func (p Printer) PrintList(items []json.RawMessage, cols []Column) error {
 		return p.writeCSV(rowsOf(items, cols, func(cell string) string { return cell }))
 	case p.Format == "name":
 		for _, item := range items {
-			if _, err := fmt.Fprintln(p.W, Field(Parse(item), cols[0].Field)); err != nil {
+			if _, err := fmt.Fprintln(p.W, OneLine(Field(Parse(item), cols[0].Field))); err != nil {
 				return err
 			}
 		}
