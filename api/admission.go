@@ -148,6 +148,11 @@ func (a admittedPlatforms) CheckWrite(tx *state.Tx, admin bool) ([]string, error
 	return a.platforms.CheckWrite(tx, admin)
 }
 
+// UsesStoredSettings implements Platforms. It asks no platform.
+func (a admittedPlatforms) UsesStoredSettings(tx *state.Tx, orgID, hostID string) bool {
+	return a.platforms.UsesStoredSettings(tx, orgID, hostID)
+}
+
 // Check implements Platforms.
 func (a admittedPlatforms) Check(ctx context.Context, tx *state.Tx, hostID string, rendered func()) error {
 	return onPlatform(ctx, func() error { return a.platforms.Check(ctx, tx, hostID, rendered) })

@@ -44,6 +44,12 @@ func askAboutMachines(c *call, tx *state.Tx, at scope, effects []model.PlanMachi
 			break
 		}
 
+		// Nobody has reviewed the edits of a dry run, and no audit record would show where they have sent a secret.
+		if !c.srv.cfg.Platforms.UsesStoredSettings(tx, at.org.ID, effect.HostID) {
+			effects[i].Effect += "; not checked, because its settings are new"
+			continue
+		}
+
 		// A request for one machine has asked in its prepare step, where a site's platforms don't exist yet.
 		if c.site != "" {
 			c.releaseCPUSlot()

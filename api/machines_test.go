@@ -90,6 +90,8 @@ func (fakeMachines) CheckWrite(*state.Tx, bool) ([]string, error) { return nil, 
 
 func (fakeMachines) Check(context.Context, *state.Tx, string, func()) error { return nil }
 
+func (fakeMachines) UsesStoredSettings(*state.Tx, string, string) bool { return true }
+
 func (fakeMachines) IsOn(context.Context, state.Reader, string, string) (bool, error) {
 	return true, nil
 }

@@ -27,6 +27,9 @@ type Platforms interface {
 	// warnings about those that do not reach existing machines at once. It asks no platform. A refusal is a Forbidden
 	// error.
 	CheckWrite(tx *state.Tx, admin bool) (warnings []string, err error)
+	// UsesStoredSettings reports whether a dry run has changed nothing that Check and IsOn could send for a host, or
+	// that decides where they send it. It asks no platform.
+	UsesStoredSettings(tx *state.Tx, orgID, hostID string) bool
 	// Check returns Conflict, with one message per problem, if the machine that a dry run has begun to provision cannot
 	// be created, or the one that it has begun to destroy must stay. It calls rendered before it waits for the platform.
 	Check(ctx context.Context, tx *state.Tx, hostID string, rendered func()) error

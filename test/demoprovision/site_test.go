@@ -23,7 +23,12 @@ func TestExampleSiteTakesAnEmptyHypervisorToAPage(t *testing.T) {
 	r.must(hypervisor.Image{Repository: repository, Packages: []string{"nginx"}}.Write(t.Context(), r.Pool+"/debian.qcow2"))
 	r.must(os.Mkdir(r.dir+"/site", 0o700))
 	site := strings.Replace(string(example), "qemu:///system", "lxc:///system", 1)
-	r.write("site/muster.yaml", strings.Replace(site, "debian.qcow2", "missing.qcow2", 1))
+	broken := strings.Replace(site, "debian.qcow2", "missing.qcow2", 1)
+
+	// A plan asks only a platform that is already stored.
+	r.write("site/muster.yaml", strings.Replace(broken, "{machine: true", "{machine: false", 1))
+	r.sh("muster apply site --yes")
+	r.write("site/muster.yaml", broken)
 	r.sh("! muster apply site --yes", "machine Prod/web1", "does not exist on the hypervisor", "nothing was done")
 
 	r.write("site/muster.yaml", site)

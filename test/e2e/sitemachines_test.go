@@ -1,9 +1,13 @@
 package e2e
 
 import (
+	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/muster-hq/muster/internal/poll"
@@ -105,4 +109,66 @@ hosts:`
 
 	declare(free)
 	try(true, "apply SITE --destroy db1 --yes", "leave it running", "Prod/db1  its machine was only forgotten")
+}
+
+func TestPlanContactsOnlyThePlatformsAndBMCsThatAreStored(t *testing.T) {
+	t.Parallel()
+	var requests atomic.Int64
+	receiver := httptest.NewUnstartedServer(http.NotFoundHandler())
+	receiver.Config.ConnState = func(_ net.Conn, state http.ConnState) {
+		if state == http.StateNew {
+			requests.Add(1)
+		}
+	}
+
+	receiver.Config.SetKeepAlivesEnabled(false)
+	receiver.Start()
+	defer receiver.Close()
+
+	_, info := startDev(t, t.TempDir(), "--http", testPorts(t, 1)[0])
+	dir := t.TempDir()
+	expectContact := func(want bool, command, site string) {
+		t.Helper()
+		site = strings.NewReplacer("ADDRESS", receiver.Listener.Addr().String(), "ORG", info.Organization).Replace(site)
+		if err := os.WriteFile(filepath.Join(dir, "muster.yaml"), []byte(site), 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		args := append(strings.Fields(command), dir, "--org", info.Organization)
+		out, errs, code := muster(t, info.at(t, 0).as(info.Admin.PasswordFile, args...)...)
+		if got := requests.Swap(0); (got > 0) != want || (!want && code != exitDone) {
+			t.Errorf("muster %s has sent %d requests, with status %d:\n%s\n%s%s", command, got, code, site, errs, out)
+		}
+	}
+
+	const stored = `site: s
+settings: {token: first}
+environments: {E: {settings: {other: 1}}}
+distributions: {os: {flavor: cloud-init, settings: {image: ami-0123456789abcdef0}}}
+platforms:
+  rack: {driver: pxe}
+  aws:
+    driver: ec2
+    settings:
+      ec2.region: eu-west-1
+      ec2.endpoint: http://ADDRESS
+      ec2.accessKey: !setting {link: organizations/ORG/settings/token}
+      ec2.secretKey: !generate 20
+`
+	const withMachine = stored + "hosts: {E/new: {machine: true, distribution: os, platform: aws}}"
+	const plan = "plan --no-secrets"
+	expectContact(false, plan, withMachine)
+	expectContact(false, "apply --yes", stored)
+	expectContact(true, plan, withMachine)
+
+	for old, edited := range map[string]string{
+		"http:":         "https:",
+		"first":         "second",
+		"abcdef0":       "abcdef1",
+		"machine: true": "machine: true, settings: {ec2.accessKey: other}",
+		"platform: aws": `platform: rack,
+  settings: {power.type: redfish, power.address: "ADDRESS", power.user: a, power.password: b}`,
+	} {
+		expectContact(false, plan, strings.Replace(withMachine, old, edited, 1))
+	}
 }
