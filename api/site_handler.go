@@ -176,13 +176,21 @@ func finishSite(
 		return nil, err
 	}
 
-	record, err := compared.Record(tx)
+	approver := model.Actor{UserID: cmp.Or(c.gates.stored, &model.StoredRequestRow{}).ApproverID}
+	grants := at.grants.Union(access.GrantsOf(tx, approver, at.org.ID))
+	isLast := compared.IsRecorded() && compared.MayReplaceLastApply(grants)
+	if compared.IsRecorded() && !isLast && !tx.IsDryRun() {
+		c.addWarnings([]string{"you may not deploy all of site " + doc.Site + ", so an older checkout can undo this " +
+			"apply, unless someone with that permission approves or repeats it"})
+	}
+
+	record, err := compared.Record(tx, isLast)
 	if err != nil {
 		return nil, err
 	}
 
 	// A commit that needs no approval, such as the revert of a waiting one, makes the earlier request obsolete too.
-	if !tx.IsDryRun() && c.gates.stored == nil && len(state.Changed[model.SiteRow](tx)) > 0 {
+	if !tx.IsDryRun() && c.gates.stored == nil && compared.IsRecorded() {
 		if err := gate.WithdrawApplies(tx, at.org.ID, c.caller.asActor(), model.StoredApply{Site: doc.Site}); err != nil {
 			return nil, err
 		}
@@ -202,8 +210,6 @@ func finishSite(
 
 	isPartial := len(doc.Only) > 0
 	if !isPartial {
-		approver := model.Actor{UserID: cmp.Or(c.gates.stored, &model.StoredRequestRow{}).ApproverID}
-		grants := at.grants.Union(access.GrantsOf(tx, approver, at.org.ID))
 		mayDeploy := func(envID string) bool { return grants.Throughout(envID).Has(model.PermDeploy) }
 		if err := revision.MarkMerged(tx, at.org.ID, doc.Site, doc.Merged, mayDeploy); err != nil {
 			return nil, err

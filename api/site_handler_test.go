@@ -197,3 +197,20 @@ func TestContentOfASiteCountsTowardTheQuota(t *testing.T) {
 		{"POST", siteApply, declare("second"), 403, "quota for bytes"},
 	})
 }
+
+func TestApplyOfAnAuthorBecomesTheLastOneOnlyIfItIsApproved(t *testing.T) {
+	g := newGatedSite(t, 1, `{}`)
+	g.user("eve", model.GroupAuthors, "acme")
+	apply := func(id, organization string) string {
+		return `{"site": "s", "id": "` + id + `", "commit": "` + strings.Repeat("a", 40) + `",
+			"objects": [{"type": "organization", "document": ` + organization + `}]}`
+	}
+
+	if a := g.ask("eve", "POST", siteApply, apply("apply001", `{}`), 200, ""); strings.Contains(a.body, "lastApply") {
+		t.Errorf("an author alone has set the last apply: %s", a.body)
+	}
+
+	request := g.store("eve", "POST", siteApply, apply("apply002", `{"settings": [{"key": "port", "value": "99"}]}`), "")
+	g.ask("bob", "PUT", request+"/_approve", "", 200, `"state":"done"`)
+	g.ask("bob", "GET", inAcme+"/sites/", "", 200, `"lastApply":{"id":"apply002"`)
+}

@@ -231,10 +231,14 @@ func (t *Tree) ids() (ids []string) {
 	return ids
 }
 
+// IsRecorded reports whether Record has anything to store.
+func (c *Comparison) IsRecorded() bool { return c.result.HasWrites && c.request.Hotfix == "" }
+
 // Record stores the apply in the site's record, and returns that record. Call it after the last Run. It writes nothing
 // for a hotfix, which the site's next apply need not include, or if nothing has changed.
-func (c *Comparison) Record(tx *state.Tx) (model.Site, error) {
-	if !c.result.HasWrites || c.request.Hotfix != "" {
+// isLast is the result of MayReplaceLastApply.
+func (c *Comparison) Record(tx *state.Tx, isLast bool) (model.Site, error) {
+	if !c.IsRecorded() {
 		return siterecord.Get(tx, c.org.Row.ID, c.request.Site), nil
 	}
 
@@ -252,7 +256,7 @@ func (c *Comparison) Record(tx *state.Tx) (model.Site, error) {
 		}
 	}
 
-	return siterecord.Record(tx, c.org.Row.ID, c.request, c.next)
+	return siterecord.Record(tx, c.org.Row.ID, c.request, c.next, isLast)
 }
 
 // Owns returns a function that reports whether the site owns the object or setting with an ID, and the request's Only

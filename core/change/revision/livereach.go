@@ -67,8 +67,13 @@ func ReadersOfEnvironment(r state.Reader, orgID, envID string) Reach {
 }
 
 // ReadersOf returns the hosts that have some settings or applications, or can get them, in any version of the state.
-func ReadersOf(r state.Reader, orgID string, settings []model.OwnerKeys, appIDs []string) Reach {
+// It adds the hosts that inherit from owners.
+func ReadersOf(r state.Reader, orgID string, settings []model.OwnerKeys, appIDs []string, owners ...model.Owner) Reach {
 	b := newLiveReachBuilder(r, orgID)
+	for _, owner := range owners {
+		b.addOwner(owner)
+	}
+
 	b.addReaders(settings)
 	for _, id := range appIDs {
 		b.addApplication(id)

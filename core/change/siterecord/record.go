@@ -88,9 +88,9 @@ type Ownership struct {
 	Fields    map[string][]string
 }
 
-// Record stores an apply as the site's last one, together with what the site now owns. It returns a Conflict error if
-// the organization has too many sites.
-func Record(tx *state.Tx, orgID string, doc model.SiteRequest, owned Ownership) (model.Site, error) {
+// Record stores what a site owns after an apply. If isLast is set, that apply becomes the site's last one. Record
+// returns a Conflict error if the organization has too many sites.
+func Record(tx *state.Tx, orgID string, doc model.SiteRequest, owned Ownership, isLast bool) (model.Site, error) {
 	row := load(tx, orgID, doc.Site)
 	if _, exists := state.Get[model.SiteRow](tx, row.Key()); !exists {
 		if err := makeRoom(tx, orgID); err != nil {
@@ -107,11 +107,13 @@ func Record(tx *state.Tx, orgID string, doc model.SiteRequest, owned Ownership) 
 	row.Objects = slices.Compact(row.Objects)
 	row.Generated = owned.Generated
 	replaceFields(tx, row, owned.Fields)
-	row.LastApply = model.SiteApply{
-		ID:         cmp.Or(doc.ID, strings.ToLower(rand.Text())),
-		Time:       model.FormatTime(tx.Now()),
-		Actor:      tx.Actor(),
-		SiteSource: doc.SiteSource,
+	if isLast {
+		row.LastApply = model.SiteApply{
+			ID:         cmp.Or(doc.ID, strings.ToLower(rand.Text())),
+			Time:       model.FormatTime(tx.Now()),
+			Actor:      tx.Actor(),
+			SiteSource: doc.SiteSource,
+		}
 	}
 
 	return row.Site, state.Put(tx, row)

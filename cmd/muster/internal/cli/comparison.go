@@ -145,7 +145,7 @@ func newComparison(s *session, dir string, secrets secretMode) (c *comparison, e
 	c.request.Override, _ = s.cmd.Flags().GetIntSlice("override") // the flag exists
 	if i := slices.IndexFunc(records, func(record model.Site) bool { return record.Name == c.local.Site }); i >= 0 {
 		c.last = records[i].LastApply
-		c.request.Base = c.last.ID
+		c.request.Base = cmp.Or(c.last.ID, model.NoSiteApply)
 		c.request.Exported = nil // the first apply has claimed them
 	}
 

@@ -231,3 +231,32 @@ func TestMessageNamesAnApplyOutsideGit(t *testing.T) {
 	e.expect("apply "+e.folder+" --detach -m Shorter", exitDone, ": Shorter\n")
 	expectPrinted(e.shell, "revision list", "Shorter", "Apply site shop")
 }
+
+func TestOnlyADeployerOfTheWholeSiteReplacesItsLastApply(t *testing.T) {
+	t.Parallel()
+	e, _ := shopInGit(t)
+	e.ok("env create Other")
+	deployerOf := func(name, env string) *shell {
+		user := e.newUser(name, "authors")
+		e.ok("group add deployers " + name + " --env " + env)
+		return user
+	}
+
+	want := e.lastApply()
+	e.git("commit", "--allow-empty", "-m", "Never merged")
+	for _, user := range []*shell{e.newUser("eve", "authors"), deployerOf("otto", "Other")} {
+		for _, flags := range []string{"", " --only applications/web"} {
+			user.ok("apply --detach " + e.folder + flags)
+			if got := e.lastApply(); got != want {
+				t.Fatalf("the last apply is %+v, want %+v", got, want)
+			}
+		}
+	}
+
+	dora := deployerOf("dora", "Dev")
+	e.ok("env delete Other")
+	dora.ok("apply --detach " + e.folder)
+	if got := e.lastApply(); got.Actor != "dora" {
+		t.Errorf("the last apply is %+v, want dora's", got)
+	}
+}
