@@ -15,7 +15,7 @@ jobs:
   # A pull request can edit this job and steal its key, so that key must not be able to deploy.
   plan:
     if: github.event_name == 'pull_request'
-    runs-on: self-hosted
+    runs-on: {group: plan}
     permissions: {contents: read, pull-requests: write}
     env:
       MUSTER_SERVER: https://muster.example.org
@@ -29,13 +29,14 @@ jobs:
         env: {MUSTER_API_KEY: "${{ secrets.MUSTER_PLAN_KEY }}", GH_TOKEN: "${{ github.token }}"}
         run: |
           muster validate
-          muster plan -o markdown > "$RUNNER_TEMP/plan.md" || status=$?
+          muster plan --no-secrets -o markdown > "$RUNNER_TEMP/plan.md" || status=$?
           gh pr comment ${{ github.event.number }} --body-file "$RUNNER_TEMP/plan.md"
           exit "${status:-0}"
 
   deploy:
     if: github.event_name != 'pull_request'
-    runs-on: self-hosted
+    # A pull request can leave programs on its runner. Restrict this group to main, or use single-use runners.
+    runs-on: {group: deploy}
     environment: production # holds MUSTER_APPLY_KEY; allow only the main branch to use it
     permissions: {contents: read, pull-requests: read}
     env:
