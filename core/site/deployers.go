@@ -1,6 +1,8 @@
 package site
 
 import (
+	"maps"
+
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
@@ -8,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// MayReplaceLastApply reports whether someone may deploy wherever the site has had an effect so far, whatever part of
+// MayReplaceLastApply reports whether someone may deploy wherever the site has a direct effect, whatever part of
 // it they apply. The last apply decides which checkouts are accepted, so anyone else could block the site with an
 // invented commit, or reopen it for an old one.
 func (c *Comparison) MayReplaceLastApply(grants access.Grants) bool {
@@ -16,7 +18,26 @@ func (c *Comparison) MayReplaceLastApply(grants access.Grants) bool {
 		return true
 	}
 
-	return grants.Anywhere().Has(model.PermDeploy) && grants.MayDeployTo(c.org.State, c.recordedReach())
+	if !grants.Anywhere().Has(model.PermDeploy) {
+		return false
+	}
+
+	return grants.MayDeployTo(c.org.State, withoutPromoted(c.org.State, c.recordedReach()))
+}
+
+// withoutPromoted omits the part of a reach that only a promotion changes, unless that is all of it. People who deploy
+// only to Staging apply the site too, and must not undo each other's commits.
+func withoutPromoted(r state.Reader, reach revision.Reach) revision.Reach {
+	direct := revision.Reach{Hosts: maps.Clone(reach.Hosts), Environments: maps.Clone(reach.Environments)}
+	maps.DeleteFunc(direct.Hosts, func(id string, _ bool) bool { return revision.TrackOfHost(r, id) != model.MainTrack })
+	maps.DeleteFunc(direct.Environments, func(id string, _ bool) bool {
+		return revision.TrackOf(r, id) != model.MainTrack
+	})
+	if len(direct.Hosts)+len(direct.Environments) == 0 {
+		return reach
+	}
+
+	return direct
 }
 
 // recordedReach returns the hosts that depend on what the site owned before the apply. It reads the state, because the

@@ -260,3 +260,24 @@ func TestOnlyADeployerOfTheWholeSiteReplacesItsLastApply(t *testing.T) {
 		t.Errorf("the last apply is %+v, want dora's", got)
 	}
 }
+
+func TestDeployerOfStagingReplacesTheLastApplyOfAPromotedSite(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).writeSite("applications/web.yaml", "packages: [a]", "muster.yaml", `site: shop
+organization: acme
+environments: {Dev: {}, Live: {promoteFrom: Dev}}
+roles: {web: {hosts: "*", applications: [web]}}
+`)
+	e.git("init")
+	e.commit("Add the site")
+	e.ok("apply --detach " + e.folder)
+
+	dora := e.newUser("dora", "authors")
+	e.ok("group add deployers dora --env Dev")
+	e.file("site/applications/web.yaml", "packages: [b]")
+	e.commit("Replace the package")
+	dora.ok("apply --detach " + e.folder)
+	if got := e.lastApply(); got.Actor != "dora" {
+		t.Errorf("the last apply is %+v, want dora's", got)
+	}
+}
