@@ -130,6 +130,12 @@ type Locator interface {
 	Paths(ctx context.Context, id string) []string
 }
 
+// ExposureChecker is a resource type that knows which paths local users can interfere with.
+type ExposureChecker interface {
+	// IsExposed reports whether an unprivileged user can replace a path, or add entries to it.
+	IsExposed(name string) bool
+}
+
 // AccountWatcher is a resource type that is notified when a user or group of the machine changes.
 type AccountWatcher interface {
 	// WatchAccounts is like Watcher.Watch.

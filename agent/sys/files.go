@@ -221,15 +221,7 @@ func digestOf(ctx context.Context, fd int, size, limit int64) (string, error) {
 // is removed.
 func (m *Machine) WriteFile(name string, content []byte, a Attr) error {
 	return m.inDir(path.Dir(name), func(dir directory) error {
-		w := writer{m: m, dir: dir.fd, dirOwner: dir.uid, base: path.Base(name), name: name}
-		w.realPath = path.Join(dir.name, w.base)
-		w.temp = dir.tempName(w.base)
-		if err := w.write(content, a); err != nil {
-			_ = unix.Unlinkat(w.dir, w.temp, 0) // the first error is returned
-			return err
-		}
-
-		return nil
+		return m.newWriter(dir, name).writeOrDiscard(content, a)
 	})
 }
 
@@ -253,10 +245,35 @@ type writer struct {
 	dir              int
 	dirOwner         uint32
 	base, temp, name string
-	realPath         string // name with its links resolved
+	realPath         string             // name with its links resolved
+	isReplaced       bool               // a user may have planted the existing file
+	beforeRename     func(fd int) error // receives the complete temporary file
 }
 
-func (w writer) step(op Op, do func() error) error {
+func (m *Machine) newWriter(dir directory, name string) *writer {
+	base := path.Base(name)
+	return &writer{
+		m:            m,
+		dir:          dir.fd,
+		dirOwner:     dir.uid,
+		base:         base,
+		temp:         dir.tempName(base),
+		name:         name,
+		realPath:     path.Join(dir.name, base),
+		beforeRename: func(int) error { return nil },
+	}
+}
+
+func (w *writer) writeOrDiscard(content []byte, a Attr) error {
+	err := w.write(content, a)
+	if err != nil {
+		_ = unix.Unlinkat(w.dir, w.temp, 0) // the first error is returned
+	}
+
+	return err
+}
+
+func (w *writer) step(op Op, do func() error) error {
 	if err := w.m.checkHook(op, w.name); err != nil {
 		return err
 	}
@@ -271,7 +288,7 @@ func (w writer) step(op Op, do func() error) error {
 // write creates the temporary file, fills it, sets its attributes, syncs it, and renames it over the target. Each
 // operation is a separate step, so that errors name it and tests can make it fail. After an error, the caller removes
 // the temporary file.
-func (w writer) write(content []byte, a Attr) error {
+func (w *writer) write(content []byte, a Attr) error {
 	var f *os.File
 	err := w.step(OpCreate, func() error {
 		// The content may be secret, so the mode is 0600 until the owner is set.
@@ -308,7 +325,13 @@ func (w writer) write(content []byte, a Attr) error {
 		// The mode is set after the owner, because chown clears setuid and setgid.
 		{OpChmod, func() error { return unix.Fchmod(int(f.Fd()), a.Perm) }},
 		{OpSync, func() error { return unwrapPathError(f.Sync()) }},
-		{OpRename, func() error { return w.replaceTarget(content, a) }},
+		{OpRename, func() error {
+			if err := w.beforeRename(int(f.Fd())); err != nil {
+				return err
+			}
+
+			return w.replaceTarget(content, a)
+		}},
 		{OpSyncDir, func() error { return unix.Fsync(w.dir) }},
 	}
 
@@ -322,7 +345,7 @@ func (w writer) write(content []byte, a Attr) error {
 }
 
 // setXattrs sets the extended attributes of the temporary file f: the ones in a, or else the replaced file's.
-func (w writer) setXattrs(f *os.File, a Attr) error {
+func (w *writer) setXattrs(f *os.File, a Attr) error {
 	if a.Xattrs != nil {
 		return a.Xattrs.replace(f)
 	}
@@ -334,12 +357,16 @@ func (w writer) setXattrs(f *os.File, a Attr) error {
 		}
 	}
 
+	if w.isReplaced {
+		return nil
+	}
+
 	return w.keepAttributes(f)
 }
 
 // replaceTarget renames the temporary file over the target. If the target is a mount point, such as /etc/resolv.conf in
 // a container, it is overwritten in place instead.
-func (w writer) replaceTarget(content []byte, a Attr) error {
+func (w *writer) replaceTarget(content []byte, a Attr) error {
 	err := unix.Renameat(w.dir, w.temp, w.dir, w.base)
 	if errors.Is(err, unix.EBUSY) {
 		return w.overwrite(content, a)
@@ -350,7 +377,7 @@ func (w writer) replaceTarget(content []byte, a Attr) error {
 
 // overwrite writes content into the existing target file and removes the temporary file. This is not atomic, so it is
 // only for a file that cannot be replaced. The owner and mode are set first, because the content may be secret.
-func (w writer) overwrite(content []byte, a Attr) error {
+func (w *writer) overwrite(content []byte, a Attr) error {
 	fd, err := unix.Openat(w.dir, w.base, unix.O_WRONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
@@ -390,7 +417,7 @@ func overwriteOpen(f *os.File, fd int, content []byte, a Attr) error {
 // keepAttributes copies the ACL and the extended attributes of the replaced file to f. It copies nothing if the owners
 // differ, because the old owner could have granted itself access. Capabilities are never copied, because they were
 // granted to the old content.
-func (w writer) keepAttributes(f *os.File) error {
+func (w *writer) keepAttributes(f *os.File) error {
 	fd, err := unix.Openat(w.dir, w.base, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if errors.Is(err, unix.ENOENT) {
 		return nil
@@ -424,10 +451,9 @@ func unwrapPathError(err error) error {
 	return err
 }
 
-// withPathFD opens name with O_PATH, without following a final link, and calls do with its descriptor and status. The
-// unsafeErr argument is nil if the owner and mode may be changed, and otherwise says why not (see
-// checkAttributeChange).
-func (m *Machine) withPathFD(op Op, name string, do func(fd int, st *unix.Stat_t, unsafeErr error) error) error {
+// withPathFD opens name with O_PATH, without following a final link, and calls do with its directory, descriptor and
+// status.
+func (m *Machine) withPathFD(op Op, name string, do func(dir directory, fd int, st *unix.Stat_t) error) error {
 	return m.inParentDir(op, name, func(dir directory, base string) error {
 		fd, err := unix.Openat(dir.fd, base, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 		if err != nil {
@@ -441,24 +467,20 @@ func (m *Machine) withPathFD(op Op, name string, do func(fd int, st *unix.Stat_t
 			return err
 		}
 
-		unsafeErr := dir.checkAttributeChange(name, &st)
-		if unsafeErr != nil && isMountedByRoot(fd) {
-			unsafeErr = nil
-		}
-
-		return do(fd, &st, unsafeErr)
+		return do(dir, fd, &st)
 	})
 }
 
 // Chmod sets the twelve permission bits of a file or directory. It fails for a link. It fails with ErrUnsafePath if it
 // would add permissions to a file that an unprivileged user may have planted there.
 func (m *Machine) Chmod(name string, perm uint32) error {
-	return m.withPathFD(OpChmod, name, func(fd int, st *unix.Stat_t, unsafeErr error) error {
-		switch {
-		case st.Mode&unix.S_IFMT == unix.S_IFLNK:
+	return m.withPathFD(OpChmod, name, func(dir directory, fd int, st *unix.Stat_t) error {
+		if st.Mode&unix.S_IFMT == unix.S_IFLNK {
 			return unix.ELOOP
-		case unsafeErr != nil && perm&^st.Mode != 0:
-			return unsafeErr
+		}
+
+		if err := dir.checkAttributeChange(name, fd, st, Attr{Perm: perm, UID: -1, GID: -1}); err != nil {
+			return err
 		}
 
 		return chmod(fd, perm)
@@ -471,9 +493,9 @@ func chmod(fd int, perm uint32) error { return unix.Chmod("/proc/self/fd/"+strco
 // Chown sets the owner and group of name without following a link; -1 leaves one unchanged. It fails with ErrUnsafePath
 // if an unprivileged user may have put somebody else's file or directory there.
 func (m *Machine) Chown(name string, uid, gid int) error {
-	return m.withPathFD(OpChown, name, func(fd int, _ *unix.Stat_t, unsafeErr error) error {
-		if unsafeErr != nil {
-			return unsafeErr
+	return m.withPathFD(OpChown, name, func(dir directory, fd int, st *unix.Stat_t) error {
+		if err := dir.checkAttributeChange(name, fd, st, Attr{UID: uid, GID: gid}); err != nil {
+			return err
 		}
 
 		return unix.Fchownat(fd, "", uid, gid, unix.AT_EMPTY_PATH|unix.AT_SYMLINK_NOFOLLOW)
@@ -510,15 +532,15 @@ func (m *Machine) initDirectory(parent directory, base, name string, a Attr) err
 	f := os.NewFile(uintptr(fd), name)
 	defer f.Close()
 
-	if !isTrusted(parent.uid) {
-		// The parent's owner may have swapped in another directory to gain access to its files. Ours is empty.
+	if parent.isPlantable() {
+		// A user may have swapped in another directory to gain access to its files. Ours is empty.
 		if _, err := f.Readdirnames(1); !errors.Is(err, io.EOF) {
 			return fmt.Errorf("%w: %s was replaced while it was created", ErrUnsafePath, name)
 		}
+	}
 
-		if a.UID < 0 {
-			a.UID = int(parent.uid)
-		}
+	if a.UID < 0 && !isTrusted(parent.uid) {
+		a.UID = int(parent.uid)
 	}
 
 	if err := m.selinux.setLabel(fd, path.Join(parent.name, base)); err != nil {

@@ -56,7 +56,7 @@ func (m *Machine) ReadDir(name string) (names []string, err error) {
 
 // Readlink returns the target and the attributes of a symbolic link.
 func (m *Machine) Readlink(name string) (target string, i Info, err error) {
-	err = m.withPathFD(OpOpen, name, func(fd int, st *unix.Stat_t, _ error) error {
+	err = m.withPathFD(OpOpen, name, func(_ directory, fd int, st *unix.Stat_t) error {
 		buf := make([]byte, unix.PathMax)
 		n, err := unix.Readlinkat(fd, "", buf)
 		target = string(buf[:max(n, 0)])

@@ -39,6 +39,8 @@ const (
 type Options struct {
 	// Root confines all names to this directory; "" and "/" are the whole machine.
 	Root string
+	// State is the agent's state directory, where UpdateFile keeps its notes. If it is "", there are no notes.
+	State string
 	// Unprivileged says that owners cannot be set, because the agent is confined and does not run as root.
 	Unprivileged bool
 	// AnyAccount says that each user and group exists, as on a simulated machine whose packages create none.
@@ -51,6 +53,7 @@ type Options struct {
 // Machine is the operating system below one root. It is safe for concurrent use.
 type Machine struct {
 	root         string
+	state        string
 	confined     *os.Root // nil: the whole machine
 	unprivileged bool
 	anyAccount   bool
@@ -66,6 +69,7 @@ type Machine struct {
 func New(o Options) (*Machine, error) {
 	m := &Machine{
 		root:         "/",
+		state:        o.State,
 		unprivileged: o.Unprivileged,
 		anyAccount:   o.AnyAccount,
 		before:       o.Before,

@@ -85,7 +85,7 @@ func (m *Machine) IsMountPoint(name string) bool {
 // WithMountPoint calls use with a path in /proc that keeps referring to name, even if users rename or link directories
 // in the meantime. The path can also be passed to other programs.
 func (m *Machine) WithMountPoint(name string, use func(pinned string) error) error {
-	return m.withPathFD(OpOpen, name, func(fd int, st *unix.Stat_t, _ error) error {
+	return m.withPathFD(OpOpen, name, func(_ directory, fd int, st *unix.Stat_t) error {
 		if st.Mode&unix.S_IFMT == unix.S_IFLNK {
 			return fmt.Errorf("%w: %s is a link that users can redirect; name the place to which it leads", ErrUnsafePath, name)
 		}

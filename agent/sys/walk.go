@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path"
 	"strings"
 
@@ -23,27 +22,26 @@ const maxLinks = 40
 // walk resolves a path one element at a time, and keeps a descriptor of each directory, so that nobody can replace an
 // element between its check and its use.
 //
-// It follows the same rules as systemd-tmpfiles. A link is followed only if root or the agent's user owns it, and an
-// unprivileged user's directory may lead only to what that user owns. Otherwise the user could replace a managed
-// directory with a link to /etc, or with somebody else's directory.
+// The rules for links and for the directories that users can write to are in trust.go.
 type walk struct {
 	m       *Machine
 	dirs    []directory // open ones, from the root to the current one
 	links   int
 	exposed bool   // an unprivileged user can replace a part of the path
 	user    uint32 // what this user owns does not count as exposed
+	// visit, unless it is nil, is called before an element is looked up in the directory with the path dir.
+	visit func(dir, element string)
 }
 
 // directory is an open directory.
 type directory struct {
-	fd   int
-	uid  uint32
-	mode uint32
-	name string // for errors
+	fd     int
+	uid    uint32
+	gid    uint32
+	mode   uint32
+	name   string  // its path without links
+	shared sharing // the shared directory at or above it
 }
-
-// isTrusted reports whether uid is root or the agent's own user.
-func isTrusted(uid uint32) bool { return uid == 0 || int(uid) == os.Geteuid() }
 
 func (m *Machine) newWalk() (*walk, error) {
 	fd, err := unix.Open(m.root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
@@ -67,8 +65,10 @@ func (w *walk) at() directory { return w.dirs[len(w.dirs)-1] }
 // push makes an open directory the current one, after the check of its owner.
 func (w *walk) push(fd int, name string) error {
 	var st unix.Stat_t
+	var above sharing
 	err := unix.Fstat(fd, &st)
 	if err == nil && len(w.dirs) > 0 {
+		above = w.at().shared
 		if err = w.at().checkOwner(name, st.Uid); err != nil && isMountedByRoot(fd) {
 			err = nil
 		}
@@ -80,19 +80,10 @@ func (w *walk) push(fd int, name string) error {
 	}
 
 	w.exposed = w.exposed || w.writableByUsers(&st)
-	w.dirs = append(w.dirs, directory{fd: fd, uid: st.Uid, mode: st.Mode, name: name})
+	dir := directory{fd: fd, uid: st.Uid, gid: st.Gid, mode: st.Mode, name: name}
+	dir.shared = dir.sharingBelow(above)
+	w.dirs = append(w.dirs, dir)
 	return nil
-}
-
-// checkOwner returns ErrUnsafePath if d belongs to an unprivileged user, but its entry name belongs to another user,
-// uid.
-func (d directory) checkOwner(name string, uid uint32) error {
-	if isTrusted(d.uid) || uid == d.uid {
-		return nil
-	}
-
-	return fmt.Errorf("%w: %s belongs to user %d, but its directory to user %d, who can replace it; "+
-		"use the same owner for both, or make root the directory's owner", ErrUnsafePath, name, uid, d.uid)
 }
 
 // follow walks down the path name, following the links that are safe, and leaves the walk in the last directory.
@@ -123,17 +114,32 @@ func (w *walk) follow(name string, final bool) (base string, err error) {
 			return part, nil
 		case !isLink:
 			return "", &fs.PathError{Op: string(OpOpen), Path: fullPath, Err: unix.ENOTDIR}
-		case path.IsAbs(target) && w.m.confined != nil:
-			return "", fmt.Errorf("%s: %w", fullPath, errEscapes)
-		case path.IsAbs(target):
-			w.returnToRoot()
 		}
 
-		// Continue with the link's target, followed by the rest of the path.
-		parts = append(strings.Split(target, "/"), parts...)
+		if base, err = w.followLink(fullPath, target, final && len(parts) == 0); err != nil {
+			return "", err
+		}
 	}
 
-	return "", nil
+	return base, nil
+}
+
+// followLink is like follow, for the target of the link name in the current directory.
+func (w *walk) followLink(name, target string, final bool) (base string, err error) {
+	from := w.at()
+	if path.IsAbs(target) {
+		if w.m.confined != nil {
+			return "", fmt.Errorf("%s: %w", name, errEscapes)
+		}
+
+		w.returnToRoot()
+	}
+
+	if base, err = w.follow(target, final); err != nil {
+		return "", err
+	}
+
+	return base, from.checkDestination(name, w.at())
 }
 
 // enter moves to the directory part, which is one element of the path name. It returns false, without an error, if part
@@ -151,6 +157,10 @@ func (w *walk) enter(part, name string) (entered bool, err error) {
 		}
 
 		return true, nil
+	}
+
+	if w.visit != nil {
+		w.visit(w.at().name, part)
 	}
 
 	// Opening for reading triggers automounts. O_PATH is the fallback for a directory that may only be searched.
@@ -196,13 +206,7 @@ func (w *walk) link(part, at string) (target string, isLink bool, err error) {
 		return "", false, err
 	}
 
-	if !isTrusted(st.Uid) {
-		return "", true, fmt.Errorf(
-			"%w: %s is a link of user %d, and only links of root are followed; name the place to which it leads",
-			ErrUnsafePath, at, st.Uid)
-	}
-
-	if err := w.at().checkOwner(at, st.Uid); err != nil {
+	if err := w.at().checkLink(at, st.Uid); err != nil {
 		return "", true, err
 	}
 
@@ -218,6 +222,29 @@ func (w *walk) link(part, at string) (target string, isLink bool, err error) {
 	}
 
 	return string(buf[:n]), true, nil
+}
+
+// Resolve returns the path without links of the existing file or directory to which name leads. Unlike RealPath, it
+// follows a final link too, and returns ErrUnsafePath for a link that must not be followed.
+func (m *Machine) Resolve(name string) (string, error) {
+	w, err := m.newWalk()
+	if err != nil {
+		return "", err
+	}
+
+	defer w.close()
+
+	base, err := w.follow(name, true)
+	if err != nil {
+		return "", err
+	}
+
+	return path.Join(w.at().name, base), nil
+}
+
+// IsExposed reports whether an unprivileged user can replace name, or add entries to it.
+func (m *Machine) IsExposed(name string) bool {
+	return errors.Is(m.CheckProtected(path.Dir(name)), ErrUnsafePath) || errors.Is(m.CheckProtected(name), ErrUnsafePath)
 }
 
 // CheckProtected returns ErrUnsafePath if an unprivileged user can add entries to dir, or replace a directory above it.
@@ -267,25 +294,4 @@ func (m *Machine) inDir(name string, do func(dir directory) error) error {
 		defer unix.Close(dir.fd) //nolint:errcheck // the callers sync what they write
 		return do(dir)
 	})
-}
-
-// checkAttributeChange returns ErrUnsafePath if changing the owner or mode of name in d could hand an unprivileged user
-// something that is not meant for them: somebody else's directory that the user moved there, or a hard link to somebody
-// else's file.
-func (d directory) checkAttributeChange(name string, st *unix.Stat_t) error {
-	if err := d.checkHardLinks(name, st); err != nil {
-		return err
-	}
-
-	return d.checkOwner(name, st.Uid)
-}
-
-// checkHardLinks returns ErrUnsafePath if name in d may be a hard link that an unprivileged user has made.
-func (d directory) checkHardLinks(name string, st *unix.Stat_t) error {
-	if shared := !isTrusted(d.uid) || d.mode&0o022 != 0; shared && st.Mode&unix.S_IFMT == unix.S_IFREG && st.Nlink > 1 {
-		return fmt.Errorf("%w: %s has %d names (hard links), and others may write to its directory; replace it by a copy",
-			ErrUnsafePath, name, st.Nlink)
-	}
-
-	return nil
 }

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"time"
 
@@ -134,6 +133,7 @@ type watch struct {
 	dependents map[string][]string
 	moved      map[string]bool  // directories of names with a change on the way since the last update
 	rewatch    <-chan time.Time // nil: no update is due
+	hasRefused bool             // a path is unsafe, which another owner or mode may change
 }
 
 func (w *watch) event(e fsnotify.Event) {
@@ -146,7 +146,8 @@ func (w *watch) event(e fsnotify.Event) {
 		w.changed(name)
 	}
 
-	if len(w.dependents[e.Name]) == 0 || e.Op&^(fsnotify.Write|fsnotify.Chmod) == 0 {
+	mayChangePath := e.Op&^(fsnotify.Write|fsnotify.Chmod) != 0 || (w.hasRefused && e.Has(fsnotify.Chmod))
+	if len(w.dependents[e.Name]) == 0 || !mayChangePath {
 		return
 	}
 
@@ -226,6 +227,7 @@ func (w *watch) unwatch(dir string) {
 // follow resolves the watched names again, rebuilds entries and dependents, and returns all directories on the way by
 // host path.
 func (w *watch) follow() map[string]os.FileInfo {
+	w.hasRefused = false
 	w.entries = map[string][]string{}
 	w.dependents = map[string][]string{}
 	dirs := map[string]os.FileInfo{}
@@ -246,58 +248,32 @@ func (w *watch) follow() map[string]os.FileInfo {
 // each element to w.dependents, including a missing one, so that its creation is noticed. ok is false if an element is
 // missing, or is a link that the agent does not follow.
 func (w *watch) followTo(dir string, dirs map[string]os.FileInfo) (at string, ok bool) {
-	at = w.m.root
-	info, err := os.Lstat(at)
+	walk, err := w.m.newWalk()
 	if err != nil {
 		return "", false
 	}
 
-	dirs[at] = info
-	parts := strings.Split(dir, "/")
-	for links := 0; len(parts) > 0; {
-		part := parts[0]
-		parts = parts[1:]
-		switch part {
-		case "", ".":
-			continue
-		case "..": // only in the targets of links
-			if at != w.m.root {
-				at = filepath.Dir(at)
-			}
+	defer walk.close()
 
-			continue
+	add := func(name string) {
+		if info, err := os.Lstat(w.m.HostPath(name)); err == nil {
+			dirs[w.m.HostPath(name)] = info
 		}
-
-		next := filepath.Join(at, part)
-		w.dependents[next] = append(w.dependents[next], dir)
-		info, err := os.Lstat(next)
-		switch {
-		case err != nil:
-			return "", false
-		case info.IsDir():
-			at = next
-			dirs[next] = info
-			continue
-		}
-
-		// Anything but a directory must be a link that belongs to root or the agent's user.
-		target, err := os.Readlink(next)
-		st, known := info.Sys().(*syscall.Stat_t)
-		links++
-		isTrustedLink := err == nil && known && isTrusted(st.Uid)
-		escapesRoot := path.IsAbs(target) && w.m.confined != nil
-		if !isTrustedLink || links > maxLinks || escapesRoot {
-			return "", false
-		}
-
-		if path.IsAbs(target) {
-			at = w.m.root
-		}
-
-		parts = append(strings.Split(target, "/"), parts...)
 	}
 
-	return at, true
+	walk.visit = func(parent, element string) {
+		add(parent)
+		next := w.m.HostPath(path.Join(parent, element))
+		w.dependents[next] = append(w.dependents[next], dir)
+	}
+
+	if _, err := walk.follow(dir, false); err != nil {
+		w.hasRefused = w.hasRefused || errors.Is(err, ErrUnsafePath)
+		return "", false
+	}
+
+	add(walk.at().name)
+	return w.m.HostPath(walk.at().name), true
 }
 
 func (m *Machine) isDir(name string) bool {

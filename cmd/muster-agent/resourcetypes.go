@@ -42,7 +42,7 @@ func resourceTypes(
 	root, state string, manager managerFlags, contents func(digest string) ([]byte, error),
 ) (all []resource.Type, closeAll func(), err error) {
 	// A confined agent that is not root cannot set the owners of files.
-	m, err := sys.New(sys.Options{Root: root, Unprivileged: root != "" && os.Geteuid() != 0})
+	m, err := sys.New(sys.Options{Root: root, State: state, Unprivileged: root != "" && os.Geteuid() != 0})
 	if err != nil {
 		return nil, nil, fmt.Errorf("open the machine: %w", err)
 	}

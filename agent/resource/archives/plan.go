@@ -112,7 +112,10 @@ func (ch *change) resolveOwner(ctx context.Context, name string, dir sys.Info) (
 	// could have created the directory in order to receive the unpacked files.
 	if owner.UID < 0 {
 		owner.UID = int(dir.UID)
-		if err := ch.checkAssignedByRoot(name, dir.UID); err != nil {
+		if err := ch.sys.CheckAssignedByRoot(name, dir.UID); errors.Is(err, sys.ErrUnsafePath) {
+			return owner, fmt.Errorf("%s belongs to %s, who would get the members: declare the owner (%w)",
+				name, ch.sys.UserName(owner.UID), err)
+		} else if err != nil {
 			return owner, err
 		}
 	}
@@ -132,31 +135,6 @@ func (ch *change) resolveOwner(ctx context.Context, name string, dir sys.Info) (
 	}
 
 	return owner, err
-}
-
-// checkAssignedByRoot returns an error unless root must have assigned dir to its owner uid. In a directory such as
-// /tmp, any user could have created it in order to receive the members.
-func (ch *change) checkAssignedByRoot(dir string, uid uint32) error {
-	if uid == 0 {
-		return nil
-	}
-
-	above := path.Dir(ch.sys.RealPath(dir + "/x"))
-	for ; above != "/"; above = path.Dir(above) {
-		if i, err := ch.sys.Lstat(above); err != nil {
-			return err
-		} else if i.UID != uid {
-			break
-		}
-	}
-
-	err := ch.sys.CheckProtected(above)
-	if errors.Is(err, sys.ErrUnsafePath) {
-		return fmt.Errorf("%s belongs to %s, who would get the members: declare the owner (%w)",
-			dir, ch.sys.UserName(int(uid)), err)
-	}
-
-	return err
 }
 
 // readArchive copies the archive into the store and lists its members in ch.members. owner is the members' UID, or -1.

@@ -120,7 +120,8 @@ func (ch *change) transferDirectories() error {
 			continue
 		}
 
-		if err := ch.sys.Chown(name, 0, -1); err != nil {
+		// The old group may be able to write to the directory too.
+		if err := ch.sys.Chown(name, 0, 0); err != nil {
 			return err
 		}
 

@@ -27,6 +27,7 @@ type System interface {
 	Mkdir(name string, a sys.Attr) error
 	MkdirAll(name string) error
 	Remove(name string) error
+	IsExposed(name string) bool
 	IsMountPoint(name string) bool
 	RealPath(name string) string
 	Watch(ctx context.Context, names []string, changed func(name string)) error
@@ -194,6 +195,9 @@ func (c *Type) remove(id string) error {
 func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	return c.sys.Watch(ctx, ids, changed)
 }
+
+// IsExposed implements resource.ExposureChecker.
+func (c *Type) IsExposed(name string) bool { return c.sys.IsExposed(name) }
 
 // SELinux implements resource.FileOwner.
 func (c *Type) SELinux() *sys.SELinux { return c.sys.SELinux() }

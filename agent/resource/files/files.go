@@ -29,6 +29,8 @@ type System interface {
 	Symlink(target, name string, a sys.Attr) error
 	Digest(ctx context.Context, name string) (string, error)
 	WriteFile(name string, content []byte, a sys.Attr) error
+	UpdateFile(name string, content []byte, choose func(previous *sys.Info) (sys.Attr, error)) error
+	ForgetOwner(name string) error
 	MkdirAll(name string) error
 	Remove(name string) error
 	RealPath(name string) string
@@ -316,7 +318,11 @@ func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resou
 // before anything is written.
 func (c *Type) change(ctx context.Context, id string, w wanted, d resource.Diff, info sys.Info) error {
 	if w.absent {
-		return sys.UnlessMissing(c.sys.Remove(id))
+		if err := sys.UnlessMissing(c.sys.Remove(id)); err != nil {
+			return err
+		}
+
+		return c.sys.ForgetOwner(id)
 	}
 
 	if err := c.loadContent(&w); err != nil {
@@ -344,9 +350,9 @@ func (c *Type) change(ctx context.Context, id string, w wanted, d resource.Diff,
 			return fmt.Errorf("make the directories above: %w", err)
 		}
 
-		return c.sys.WriteFile(id, w.content, w.declared.Attr(defaultPerm))
+		return c.replace(id, w)
 	case isLink:
-		return c.sys.WriteFile(id, w.content, w.declared.Attr(defaultPerm))
+		return c.replace(id, w)
 	}
 
 	return c.updateExisting(id, w, info, contentDiffers)
@@ -369,71 +375,33 @@ func (c *Type) loadContent(w *wanted) (err error) {
 // updateExisting corrects an existing regular file. If only its owner, group or mode differ, it changes them in place
 // where that is safe.
 func (c *Type) updateExisting(id string, w wanted, info sys.Info, contentDiffers bool) error {
-	attr := c.inheritedAttr(id, w.declared, info)
+	attr := w.declared.Inherit(c.sys, id, info)
 
 	// A user who loses a file may still have it open, or may have set an ACL on it, so replace the file.
 	takenFromUser := info.UID != 0 && attr.UID >= 0 && attr.UID != int(info.UID)
 	if contentDiffers || (takenFromUser && w.content != nil) {
-		return c.sys.WriteFile(id, w.content, attr)
+		return c.replace(id, w)
 	}
 
-	w.declared.Perm = &attr.Perm
-	err := w.declared.Set(c.sys, id, info)
+	declared := w.declared
+	declared.Perm = &attr.Perm
+	err := declared.Set(c.sys, id, info)
 	if errors.Is(err, sys.ErrUnsafePath) && w.content != nil { // writing a new file is safe even there
-		return c.sys.WriteFile(id, w.content, attr)
+		return c.replace(id, w)
 	}
 
 	return err
 }
 
-// inheritedAttr returns the attributes for an update of the existing file i. Declared attributes take precedence, and
-// the others are inherited from the file. The exception is anything that would let an unprivileged user gain access by
-// planting a file: the owner in a world-writable directory, write permission on a file of root, and setuid or setgid
-// for another account.
-func (c *Type) inheritedAttr(id string, declared posix.Declared, i sys.Info) sys.Attr {
-	attr := declared.Attr(i.Perm)
-
-	// An agent that is not root sets no owners.
-	if c.sys.Unprivileged() {
-		return attr
-	}
-
-	// The file belongs to a user who is not its declared owner. That user may have planted it if anyone can write to the
-	// directory, or if it is meant for root but lies in a user's directory. Then it inherits neither its owner nor any
-	// permission beyond 0755.
-	if i.UID != 0 && attr.UID != int(i.UID) {
-		dir, err := c.sys.Lstat(path.Dir(id) + "/.")
-		if err != nil || dir.Perm&0o002 != 0 || (dir.UID != 0 && attr.UID == 0) {
-			attr = declared.Attr(i.Perm & 0o755)
-
-			// A negative UID or GID means that none is declared.
-			if attr.UID < 0 {
-				attr.UID = os.Geteuid()
-			}
-
-			return attr
+// replace writes a new version of the file.
+func (c *Type) replace(id string, w wanted) error {
+	return c.sys.UpdateFile(id, w.content, func(previous *sys.Info) (sys.Attr, error) {
+		if previous == nil {
+			return w.declared.Attr(defaultPerm), nil
 		}
-	}
 
-	if attr.UID < 0 {
-		attr.UID = int(i.UID)
-	}
-
-	if attr.GID < 0 {
-		attr.GID = int(i.GID)
-	}
-
-	// An undeclared mode was chosen by the previous owner, who must not decide who can write to root's file or run a
-	// program as somebody else.
-	switch {
-	case declared.Perm != nil || i.UID == 0:
-	case attr.UID == 0:
-		attr.Perm &= 0o755
-	case attr.UID != int(i.UID) || attr.GID != int(i.GID):
-		attr.Perm &= 0o777
-	}
-
-	return attr
+		return w.declared.Inherit(c.sys, id, *previous), nil
+	})
 }
 
 // Watch uses inotify on the directories of the files.

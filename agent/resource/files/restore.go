@@ -143,6 +143,21 @@ type restoration struct {
 // The agent calls it to release a file, that is, when no application declares it any more. A purge also deletes a file
 // that existed before.
 func (c *Type) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
+	plan, err := c.planRelease(ctx, id, release)
+	if restore := plan.Do; restore != nil && !release.Undo {
+		plan.Do = func(ctx context.Context) error {
+			if err := restore(ctx); err != nil {
+				return err
+			}
+
+			return c.sys.ForgetOwner(id)
+		}
+	}
+
+	return plan, err
+}
+
+func (c *Type) planRelease(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	r := restoration{Type: c, Release: release, id: id}
 	if err := errors.Join(sys.CheckPath(id), r.Decode(&r.recorded)); err != nil {
 		return resource.Plan{}, err
@@ -190,10 +205,7 @@ func (r *restoration) plan(ctx context.Context) (resource.Plan, error) {
 			return resource.Plan{Effect: resource.Missing}, nil
 		}
 
-		return resource.Plan{
-			Effect: resource.Removed,
-			Do:     resource.Applying(r.Type, r.id, resource.State{"ensure": resource.Absent}),
-		}, nil
+		return resource.Plan{Effect: resource.Removed, Do: r.remove}, nil
 	}
 
 	// A file that is too large to hash gets no MD5, so it counts as modified.
@@ -247,11 +259,10 @@ func (r *restoration) planKeepContent(ctx context.Context, digest string, conten
 		return resource.InUse("its content has changed"), nil //nolint:nilerr // keep a file that cannot be verified
 	}
 
-	return resource.Plan{
-		Effect: resource.Removed,
-		Do:     resource.Applying(r.Type, r.id, resource.State{"ensure": resource.Absent}),
-	}, nil
+	return resource.Plan{Effect: resource.Removed, Do: r.remove}, nil
 }
+
+func (r *restoration) remove(context.Context) error { return sys.UnlessMissing(r.sys.Remove(r.id)) }
 
 // planOriginal plans to restore the recorded file or link. The plan does nothing if the file is unchanged.
 func (r *restoration) planOriginal() resource.Plan {

@@ -28,8 +28,7 @@ type System interface {
 	resource.Watcher
 	Lstat(name string) (sys.Info, error)
 	ReadDir(name string) ([]string, error)
-	Readlink(name string) (string, sys.Info, error)
-	RealPath(name string) string
+	Resolve(name string) (string, error)
 }
 
 // Type implements resource.Type, Watcher and Restorer.

@@ -17,8 +17,8 @@ import (
 const (
 	// maxEntries is how many directory entries one resource may examine.
 	maxEntries = 100_000
-	// maxLinks is how many symbolic links may lead to a match.
-	maxLinks = 8
+	// wildcards has the characters that are special in a pattern.
+	wildcards = `*?[\`
 )
 
 // match is a regular file or a directory.
@@ -51,7 +51,7 @@ func isMissing(err error) bool {
 // expand adds the matches of the remaining parts of the pattern below dir.
 func (s *search) expand(ctx context.Context, dir string, parts []string) error {
 	names := []string{parts[0]}
-	if strings.ContainsAny(parts[0], `*?[\`) {
+	if strings.ContainsAny(parts[0], wildcards) {
 		all, err := s.list(ctx, dir)
 		if err != nil {
 			return err
@@ -86,33 +86,32 @@ func (s *search) expand(ctx context.Context, dir string, parts []string) error {
 	return nil
 }
 
-// resolve returns what is at a path. It follows only root's symbolic links, because a user could point a link anywhere.
-// ok is false if the path is missing or is somebody else's link.
+// resolve returns what a path leads to. ok is false if that is missing, or if the path is a link to skip.
 func (s *search) resolve(name string) (m match, ok bool, err error) {
 	m.path = name
-	for range maxLinks {
-		m.Info, err = s.sys.Lstat(m.path)
-		if isMissing(err) {
-			return m, false, nil
-		}
-
-		if err != nil || m.Type != fs.ModeSymlink {
-			return m, err == nil, err
-		}
-
-		target, link, err := s.sys.Readlink(m.path)
-		if err != nil || link.UID != 0 {
-			return m, false, err
-		}
-
-		if !path.IsAbs(target) {
-			target = path.Join(path.Dir(m.path), target)
-		}
-
-		m.path = s.sys.RealPath(path.Clean(target))
+	m.Info, err = s.sys.Lstat(name)
+	if isMissing(err) {
+		return m, false, nil
 	}
 
-	return m, false, nil
+	if err != nil || m.Type != fs.ModeSymlink {
+		return m, err == nil, err
+	}
+
+	// An unsafe link is an error only if root made it and the resource names it. Other links must not shield the
+	// remaining matches.
+	isNamedByRoot := m.UID == 0 && !strings.ContainsAny(s.want.Path, wildcards)
+	target, err := s.sys.Resolve(name)
+	switch {
+	case isMissing(err), errors.Is(err, syscall.ELOOP), errors.Is(err, sys.ErrUnsafePath) && !isNamedByRoot:
+		return m, false, nil
+	case err != nil:
+		return m, false, err
+	}
+
+	m.path = target
+	m.Info, err = s.sys.Lstat(target)
+	return m, err == nil, sys.UnlessMissing(err)
 }
 
 // list returns the sorted names in a directory.

@@ -4,6 +4,8 @@ package posix
 import (
 	"context"
 	"fmt"
+	"os"
+	"path"
 	"strconv"
 
 	"github.com/muster-hq/muster/agent/resource"
@@ -145,6 +147,62 @@ func (st Declared) Attr(perm uint32) sys.Attr {
 	}
 
 	return sys.Attr{Perm: perm, UID: st.UID, GID: st.GID}
+}
+
+// Inspector is the part of the machine that Inherit uses.
+type Inspector interface {
+	Unprivileged() bool
+	Lstat(name string) (sys.Info, error)
+}
+
+// Inherit returns the attributes for an update of the existing file i. Declared attributes take precedence, and
+// the others are inherited from the file. The exception is anything that would let an unprivileged user gain access by
+// planting a file: the owner in a world-writable directory, write permission on a file of root, and setuid or setgid
+// for another account.
+func (st Declared) Inherit(s Inspector, name string, i sys.Info) sys.Attr {
+	attr := st.Attr(i.Perm)
+
+	// An agent that is not root sets no owners.
+	if s.Unprivileged() {
+		return attr
+	}
+
+	// The file belongs to a user who is not its declared owner. That user may have planted it if anyone can write to the
+	// directory, or if it is meant for root but lies in a user's directory. Then it inherits neither its owner nor any
+	// permission beyond 0755.
+	if i.UID != 0 && attr.UID != int(i.UID) {
+		dir, err := s.Lstat(path.Dir(name) + "/.")
+		if err != nil || dir.Perm&0o002 != 0 || (dir.UID != 0 && attr.UID == 0) {
+			attr = st.Attr(i.Perm & 0o755)
+
+			// A negative UID or GID means that none is declared.
+			if attr.UID < 0 {
+				attr.UID = os.Geteuid()
+			}
+
+			return attr
+		}
+	}
+
+	if attr.UID < 0 {
+		attr.UID = int(i.UID)
+	}
+
+	if attr.GID < 0 {
+		attr.GID = int(i.GID)
+	}
+
+	// An undeclared mode was chosen by the previous owner, who must not decide who can write to root's file or run a
+	// program as somebody else.
+	switch {
+	case st.Perm != nil || i.UID == 0:
+	case attr.UID == 0:
+		attr.Perm &= 0o755
+	case attr.UID != int(i.UID) || attr.GID != int(i.GID):
+		attr.Perm &= 0o777
+	}
+
+	return attr
 }
 
 // Describe returns the state of an existing file, with the attribute names of contract section 3.6.

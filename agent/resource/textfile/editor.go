@@ -16,6 +16,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/slicesx"
 )
@@ -131,15 +132,12 @@ func (e *Editor) locate(p Part) (loc location, info *sys.Info, err error) {
 		return loc, &stat, err
 	}
 
-	f, real, err := loc.m.OpenContent(loc.name)
+	target, err := loc.m.Resolve(loc.name)
 	if err != nil {
 		return loc, nil, fmt.Errorf("follow the link: %w", err)
 	}
 
-	defer f.Close()
-
-	// real is a path on the host. Make it relative to the machine's root directory again.
-	loc.name = path.Join("/", strings.TrimPrefix(real, loc.m.HostPath("/")))
+	loc.name = target
 	stat, err = loc.m.Lstat(loc.name)
 	return loc, &stat, err
 }
@@ -240,7 +238,7 @@ func (e *Editor) update(ctx context.Context, p Part, change func(File) (File, er
 		case !updated.Exists:
 			return loc.m.Remove(loc.name)
 		case p.Validate == nil:
-			return loc.write(updated, !old.Exists)
+			return loc.writePart(p, updated, !old.Exists)
 		}
 
 		if err := e.WithCandidate(ctx, loc.name, updated.Data, p.Validate); err != nil {
@@ -254,11 +252,42 @@ func (e *Editor) update(ctx context.Context, p Part, change func(File) (File, er
 		if current, err := e.Get(p); err != nil {
 			return err
 		} else if current.equal(old) {
-			return loc.write(updated, !old.Exists)
+			return loc.writePart(p, updated, !old.Exists)
 		}
 	}
 
 	return fmt.Errorf("another program keeps changing %s", p.Path)
+}
+
+// writePart writes the file f, which has a part. Lines may be secret, so they don't go into a file that a user has
+// swapped for a more open one. The agent can't just correct its attributes, because it doesn't know whose the other
+// lines are.
+func (at location) writePart(p Part, f File, isNew bool) error {
+	if !p.isShared() || p.Revokes || at.m.Unprivileged() {
+		return at.write(f, isNew)
+	}
+
+	if isNew {
+		if err := at.m.MkdirAll(path.Dir(at.name)); err != nil {
+			return err
+		}
+	}
+
+	return at.m.UpdateFile(at.name, f.Data, func(previous *sys.Info) (sys.Attr, error) {
+		switch {
+		case previous == nil:
+			return f.Attr, nil
+		case !isNew:
+			return f.Attr, sys.CheckNotOpened(at.name, f.Attr, *previous)
+		}
+
+		declared := posix.Declared{UID: f.Attr.UID, GID: f.Attr.GID}
+		if p.Perm != 0 {
+			declared.Perm = &p.Perm
+		}
+
+		return declared.Inherit(at.m, at.name, *previous), nil
+	})
 }
 
 func (at location) write(f File, isNew bool) error {

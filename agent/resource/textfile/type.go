@@ -324,10 +324,10 @@ func (c *Type[A]) Restore(ctx context.Context, id string, release resource.Relea
 	do := func(ctx context.Context) error {
 		// The kind decides whether its files or its live state change first.
 		if live, ok := c.kind.(Live); ok {
-			return live.Revert(ctx, id, saved.Live, func() error { return c.editor.restore(ctx, restorations) })
+			return live.Revert(ctx, id, saved.Live, func() error { return c.editor.restore(ctx, restorations, release.Undo) })
 		}
 
-		return c.editor.restore(ctx, restorations)
+		return c.editor.restore(ctx, restorations, release.Undo)
 	}
 
 	existed := !purge && (release.Exists || saved.Live != "" || c.options.Permanent)
@@ -442,13 +442,20 @@ func isAbsent(applied json.RawMessage, recorded any) bool {
 
 // restore carries out the restorations. It skips validation, because the validator may have been uninstalled, and may
 // never have accepted the original.
-func (e *Editor) restore(ctx context.Context, all []restoration) error {
+func (e *Editor) restore(ctx context.Context, all []restoration, isUndo bool) error {
 	for _, one := range all {
 		p := one.Part
 		p.Validate = nil
 		p.Disposable = one.recreates
 		if err := e.update(ctx, p, func(f File) (File, error) { return p.restore(f, one.saved) }); err != nil {
 			return err
+		}
+
+		// After a rollback, the file may still be managed.
+		if p.isShared() && !one.after.Exists && !isUndo {
+			if err := e.Machine.ForgetOwner(p.Path); err != nil {
+				return err
+			}
 		}
 
 		if err := e.noteCreated(ctx, one.Part, one.missing); err != nil {
