@@ -100,6 +100,8 @@ type execution struct {
 	expired bool           // the order was too old to start
 	closed  string         // why the order cannot run, such as that the orchestrator closed it
 
+	stillRevokes bool // the steps that may revoke access run although failed is set (revocation.go)
+
 	trial    *risky.Trial      // nil if the order cannot be reverted
 	owned    *ownership.Change // records and restores the original states of resources
 	failures int               // number of steps with an error
@@ -399,10 +401,14 @@ func (a *Agent) holdChecks(steps []step) (release func(i int, check bool)) {
 
 // record appends the result of the next step, and notes whether the remaining steps must be skipped.
 func (ex *execution) record(r wire.StepResult) {
+	if !ex.isSkipped(r.Step) && ex.endsOrder(r) {
+		ex.failed = true
+		ex.stillRevokes = ex.mayBeSabotage(r)
+	}
+
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
 	ex.results = append(ex.results, r)
-	ex.failed = ex.failed || ex.endsOrder(r)
 }
 
 // recordTime records when a step ran, if it changed something or failed.
@@ -645,7 +651,7 @@ func (ex *execution) skip(begun *journal.Begun, r *wire.StepResult) bool {
 	case canceled && ex.steps == nil:
 		r.Status = wire.StatusInterrupted
 		r.Error = interruptedText
-	case ex.failed:
+	case ex.isSkipped(r.Step):
 		r.Status = wire.StatusSkipped
 		r.Error = "skipped: an earlier step failed"
 	case ex.closed != "":

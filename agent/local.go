@@ -195,7 +195,7 @@ func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
 		}
 	}
 
-	if app, ok := managed[journal.Key(s.Type, s.Resource)]; ok && s.Verb == wire.VerbApply && !l.ex.failed {
+	if app, ok := managed[journal.Key(s.Type, s.Resource)]; ok && s.Verb == wire.VerbApply && !l.ex.isSkipped(s.num) {
 		// A resource that needs no change is allowed, so that a shared service can still be restarted.
 		if d, err := resource.Check(ctx, l.a.types.Get(s.Type), s.Resource, s.Want); err != nil || !d.Empty() {
 			s.Fail = fmt.Sprintf(

@@ -25,8 +25,8 @@ type finding struct {
 }
 
 // runSteps compares each step with the machine, and runs the ones that have something to do. A dry run only prints
-// them. After a failure in a real run, the remaining steps are skipped. Outcomes are counted in r.summary, and an error
-// means that the run could not continue.
+// them. After a failure in a real run, the executor decides which steps to skip. Outcomes are counted in r.summary, and
+// an error means that the run could not continue.
 func (r *run) runSteps(ctx context.Context) error {
 	due, err := journal.ListRestartsDue(r.dir)
 	if err != nil {

@@ -1,0 +1,59 @@
+package agent
+
+import (
+	"encoding/json"
+	"path"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/resourcetype"
+)
+
+// A failed step normally ends its order. But a local user can make a step fail at will, for example by replacing ~/.ssh
+// with a link, and would then keep their access to other accounts. After such a failure, the steps that may revoke
+// access still run.
+
+const sshKeysType = "sshkeys"
+
+// isSkipped reports whether an earlier failure keeps step num from running.
+func (ex *execution) isSkipped(num int) bool {
+	if ex.stillRevokes && ex.steps[num].mayRevokeAccess() {
+		return false
+	}
+
+	return ex.failed
+}
+
+// mayRevokeAccess reports whether a step can take access away. That includes every step for keys and sudo rules: an
+// edit can drop some, and removing old ones without adding their successors would lock people out.
+func (s step) mayRevokeAccess() bool {
+	switch s.Type {
+	case sshKeysType, "sudoers":
+		return true
+	case "users":
+		var want struct{ Ensure string }
+		return json.Unmarshal(s.Want, &want) == nil && want.Ensure == resource.Absent
+	}
+
+	return false
+}
+
+// mayBeSabotage reports whether a local user may have caused the failure of a step.
+func (ex *execution) mayBeSabotage(r wire.StepResult) bool {
+	if r.Status != wire.StatusError || ex.steps == nil || ex.expired || ex.closed != "" {
+		return false
+	}
+
+	s := ex.steps[r.Step]
+	switch {
+	case s.Fail != "", s.Type == mountsType: // examining a mount point hangs if its server is down
+		return false
+	case s.Type == sshKeysType, s.Type == resourcetype.PermissionsName: // their ids don't tell which paths they reach
+		return true
+	}
+
+	name, _, _ := strings.Cut(s.Resource, "#")
+	paths, ok := ex.a.types.Get("directories").(resource.ExposureChecker)
+	return ok && path.IsAbs(name) && paths.IsExposed(name)
+}
