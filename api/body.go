@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
+	"github.com/muster-hq/muster/internal/jsonsize"
 )
 
 // bodyKind is the kind of body that an endpoint accepts.
@@ -151,24 +152,33 @@ func readBody(c *call) error {
 
 	// Decoding a large document is expensive, so wait for a slot. Then check that a JSON body is an array or an object,
 	// whichever the endpoint takes.
-	switch err := admitDecoding(c); {
-	case err != nil || kind.isUpload() || kind == textBody:
+	if err := admitDecoding(c); err != nil || kind.isUpload() || kind == textBody {
 		return err
-	case kind == listBody:
+	}
+
+	if err := kind.checkValues(c.body); err != nil {
+		return model.Errorf(model.TooLarge, "%v: split it", err)
+	}
+
+	if kind == listBody {
 		return checkDocument(c, '[')
-	case kind == siteBody && countValues(c.body) > maxSiteValues:
-		return model.Errorf(model.TooLarge, "the site has more than %d values", maxSiteValues)
 	}
 
 	return checkDocument(c, '{')
 }
 
-// maxSiteValues keeps a siteBody from taking more memory to decode than a largeBody, apart from its long strings.
-const maxSiteValues = 2 << 20
+// Limits on the values in a JSON body, which decide how much memory it takes to decode.
+const (
+	maxBodyValues = 500_000
+	maxSiteValues = 1_500_000
+)
 
-// countValues returns an upper bound of the number of values that are nested in a JSON document.
-func countValues(doc []byte) int {
-	return bytes.Count(doc, []byte(",")) + bytes.Count(doc, []byte("[")) + bytes.Count(doc, []byte("{"))
+func (k bodyKind) checkValues(body []byte) error {
+	if k == siteBody {
+		return jsonsize.Check("the site", body, maxSiteValues)
+	}
+
+	return jsonsize.Check("the body", body, maxBodyValues)
 }
 
 // readWithin reads a body of at most limit bytes into c.body.

@@ -15,6 +15,9 @@ import (
 // maxDepth is how deep a document may nest. The documents of the contract need less than ten levels.
 const maxDepth = 64
 
+// maxKeyBytes limits keys and numbers, which are copied into paths and messages.
+const maxKeyBytes = 64 << 10
+
 // checkJSON checks that a body is exactly one JSON object (want is '{') or list ('['). The body must be UTF-8, without
 // duplicate keys, excessive nesting, or numbers that overflow a double. Errors are Invalid and say where the problem
 // is. The fields are checked later, by the handler that decodes them.
@@ -35,6 +38,7 @@ func checkJSON(body []byte, want jsontext.Kind) error {
 	}
 
 	for {
+		start := dec.InputOffset()
 		token, err := dec.ReadToken()
 		switch {
 		case err != nil:
@@ -42,6 +46,9 @@ func checkJSON(body []byte, want jsontext.Kind) error {
 		case dec.StackDepth() > maxDepth:
 			return model.Errorf(model.Invalid, "the body nests deeper than %d levels at %s",
 				maxDepth, model.JSONPlace(dec.StackPointer()))
+		case dec.InputOffset()-start > maxKeyBytes && isLongKeyOrNumber(dec, token):
+			return model.Errorf(model.Invalid, "the key or number after byte %d has more than %d bytes: shorten it",
+				start, maxKeyBytes)
 		// The kind '0' stands for any number.
 		case token.Kind() == '0' && !isDouble(token.String()):
 			return model.Errorf(model.Invalid,
@@ -58,6 +65,13 @@ func checkJSON(body []byte, want jsontext.Kind) error {
 			return nil
 		}
 	}
+}
+
+// isLongKeyOrNumber reports whether maxKeyBytes applies to the token that dec has just read, and the token exceeds it.
+func isLongKeyOrNumber(dec *jsontext.Decoder, token jsontext.Token) bool {
+	parent, tokens := dec.StackIndex(dec.StackDepth())
+	isKey := parent == '{' && tokens%2 == 1
+	return (isKey || token.Kind() == '0') && len(token.String()) > maxKeyBytes
 }
 
 // isDouble reports whether a number fits into a double, which most programs decode numbers to. Within that range,

@@ -183,7 +183,11 @@ func PeekEnrollToken(data []byte) (string, error) {
 		return "", fmt.Errorf("peek: %w: %.32q", ErrKind, env.Kind)
 	}
 
-	var e Enroll
+	// Anyone may have sent this, so the facts are not decoded.
+	var e struct {
+		Token string `json:"token"`
+	}
+
 	if err := json.Unmarshal(env.Body, &e); err != nil {
 		return "", fmt.Errorf("peek: %w: %w", ErrMalformed, err)
 	}

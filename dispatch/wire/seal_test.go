@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -205,4 +206,20 @@ func FuzzOpenSealed(f *testing.F) {
 			t.Errorf("an unsigned message was opened, or changed the keys: %v", err)
 		}
 	})
+}
+
+func TestMessageWithTooManyValuesIsNotDecoded(t *testing.T) {
+	orchestrator, agent := testPair(1, 1)
+	bomb := json.RawMessage(`{"details": [` + strings.Repeat("{},", 200_000) + `{}]}`)
+
+	var result Result
+	err := orchestrator.Open(mustSeal(t, agent, KindResult, bomb), KindResult, &result)
+	if !errors.Is(err, ErrMalformed) || !strings.Contains(err.Error(), "1000000 values") || result.Details != nil {
+		t.Errorf("decoded %d details with the error %v, want none and the limit", len(result.Details), err)
+	}
+
+	largest := Result{Details: slices.Repeat([]StepResult{{Error: "failed", Output: []byte(`"x"`)}}, maxHeldSteps)}
+	if err := orchestrator.Open(mustSeal(t, agent, KindResult, largest), KindResult, &result); err != nil {
+		t.Errorf("the result of the largest order: %v", err)
+	}
 }

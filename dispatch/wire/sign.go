@@ -9,6 +9,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/muster-hq/muster/internal/jsonsize"
 )
 
 // MaxSize is the largest envelope, in bytes, that Sign writes and Open reads.
@@ -136,7 +138,19 @@ func isSigned(key ed25519.PublicKey, text, sig []byte) bool {
 	return len(key) == ed25519.PublicKeySize && ed25519.Verify(key, text, sig)
 }
 
+// maxValues limits the memory for decoding a message. The result of the largest order fits.
+const maxValues = 1_000_000
+
 func decodeBody(kind Kind, body []byte, into any) error {
+	switch into.(type) {
+	case *Order, *Policy: // only the server sends these
+	case *Document: // its value stays encoded, and the inventory reports its own limits to the user
+	default:
+		if err := jsonsize.Check("the message", body, maxValues); err != nil {
+			return fmt.Errorf("open %s: %w: %w", kind, ErrMalformed, err)
+		}
+	}
+
 	if err := json.Unmarshal(body, into); err != nil {
 		return fmt.Errorf("open %s: %w: %w", kind, ErrMalformed, err)
 	}

@@ -20,7 +20,8 @@ const (
 // Limits of a comparison.
 const (
 	maxDifferences = 10_000
-	maxPath        = 500 // characters
+	maxLines       = 200_000 // of two strings; longer ones are compared as a whole
+	maxPath        = 500     // characters
 )
 
 // Difference is one difference between two values.
@@ -67,6 +68,10 @@ func (d *differ) compare(path string, from, to any) {
 			d.compareLists(path, from, to.([]any))
 			return
 		case string:
+			if strings.Count(from, "\n")+strings.Count(to.(string), "\n") > maxLines {
+				break
+			}
+
 			a := lines(from)
 			b := lines(to.(string))
 			if len(a) > 2 || len(b) > 2 {

@@ -136,6 +136,7 @@ func TestAnswersBeyondLimitsFailWithReason(t *testing.T) {
 	expect("x", "1 2", "more than one")
 	expect("x", strings.Repeat("[", 100), "levels deep")
 	expect("x", strings.Repeat("1", maxValue+1), "the limit is")
+	expect("x", "["+strings.Repeat(`{"":0},`, 120_000)+"0]", "more than 1000000 values")
 	expect("facts", `{"os":"\u001b[2J"}`, "control characters")
 	expect("packages", `[1]`, "not stored")
 	f.room = 1
@@ -210,6 +211,12 @@ func TestRunsDoNotPileUp(t *testing.T) {
 	answers := state.Keys[model.RunAnswers](f.Local(), model.ObjectsOf(both))
 	if len(runs) != keptRuns || len(answers) > 0 {
 		t.Errorf("%d runs and the responses %v are left", len(runs), answers)
+	}
+}
+
+func TestDiffComparesVeryLongTextsAsAWhole(t *testing.T) {
+	if found, _ := Diff("", strings.Repeat("\n", 200_001)); len(found) != 1 || found[0].Kind != Changed {
+		t.Errorf("got %d differences, want one change", len(found))
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/jsonsize"
 	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
@@ -21,6 +22,7 @@ const (
 	maxDocuments    = 64 // documents per host; built-in commands are exempt
 	maxDepth        = 64
 	maxValue        = 4 << 20
+	maxNestedValues = 1_000_000 // in one document
 	maxPackagesSize = 1 << 20
 	maxNativeSize   = 128 << 10 // bytes in the facts and commands documents
 	maxHistorySize  = 16 << 20  // bytes in one document's earlier versions, before compression
@@ -66,6 +68,10 @@ func validateValue(command string, value []byte) error {
 
 	if len(value) > limit {
 		return fmt.Errorf("it has %d bytes, and the limit is %d", len(value), limit)
+	}
+
+	if err := jsonsize.Check("it", value, maxNestedValues); err != nil {
+		return err
 	}
 
 	// Read tokens until the first top-level value is complete.
