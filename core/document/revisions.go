@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
-	"github.com/aymanbagabas/go-udiff"
 	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-hq/muster/core/change/plan"
@@ -22,6 +22,7 @@ import (
 	"github.com/muster-hq/muster/internal/exactjson"
 	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/slicesx"
+	"github.com/muster-hq/muster/internal/textdiff"
 )
 
 // Limits on how much of one revision is shown.
@@ -29,6 +30,7 @@ const (
 	maxRevisionObjects = 500
 	maxComparedBytes   = 512 << 10 // of one version of an object or file
 	maxRevisionBytes   = 4 << 20   // of all compared versions together
+	maxLoadedBytes     = 64 << 20  // of all files, including the ones that turn out to be too large to compare
 )
 
 const secretNote = "secret values are never shown"
@@ -49,6 +51,7 @@ type RevisionChanges struct {
 	secretKeys     map[string]bool        // keys that a parameter or a driver declares secret
 	secretSettings map[state.RowName]bool // settings that are secret in any version
 	remainingBytes int                    // how much more may be compared
+	loadedBytes    int                    // of the files that were read
 }
 
 // NewRevisionChanges loads the rows of a revision. see decides which objects and hosts are described.
@@ -268,7 +271,11 @@ func (c *RevisionChanges) compareTexts(object *model.RevisionObject, old, curren
 		object.Note = "not a text file"
 	default:
 		c.remainingBytes -= size
-		object.Diff = udiff.Unified("before", "after", string(old), string(current))
+
+		var err error
+		if object.Diff, err = textdiff.Unified("before", "after", string(old), string(current)); err != nil {
+			object.Note = err.Error()
+		}
 	}
 }
 
@@ -328,8 +335,14 @@ func (c *RevisionChanges) compareFiles(appName string, old, current map[string]f
 
 // compareContents is compareTexts for stored contents. An empty digest stands for an empty file.
 func (c *RevisionChanges) compareContents(object *model.RevisionObject, oldDigest, digest string) {
+	if c.loadedBytes > maxLoadedBytes {
+		object.Note = fmt.Sprintf("not compared, because the changed files have more than %d MiB", maxLoadedBytes>>20)
+		return
+	}
+
 	old, hasOld := state.Content(c.latest, c.row.OrgID, oldDigest)
 	current, hasCurrent := state.Content(c.latest, c.row.OrgID, digest)
+	c.loadedBytes += len(old) + len(current)
 	if (!hasOld && oldDigest != "") || (!hasCurrent && digest != "") {
 		object.Note = "the content is no longer stored"
 		return

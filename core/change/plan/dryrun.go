@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/aymanbagabas/go-udiff"
-
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
@@ -17,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/resourcetype/patch"
+	"github.com/muster-hq/muster/internal/textdiff"
 )
 
 // machineFile is a file of a platform or distribution, rendered for a new machine.
@@ -354,8 +353,7 @@ func (o *HostPlan) unifiedDiff(path string, prev, cur []byte, existed, exists bo
 		to = "/dev/null"
 	}
 
-	// Unlike ToUnified, Unified panics on an error.
-	diff, err := udiff.ToUnified(from, to, string(prev), udiff.Lines(string(prev), string(cur)), udiff.DefaultContextLines)
+	diff, err := textdiff.Unified(from, to, string(prev), string(cur))
 	switch {
 	case err != nil:
 		return "", "not shown: " + err.Error()

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/redact"
+	"github.com/muster-hq/muster/internal/textdiff"
 )
 
 // FileVersions has the contents with which a file of a machine is compared.
@@ -124,7 +125,11 @@ func (v *FileVersions) Diff(onMachine []byte, missing, repair bool) (diff string
 		return "", 0, "binary file"
 	}
 
-	edits := udiff.Lines(string(from.content), string(to.content))
+	edits, err := textdiff.Edits(string(from.content), string(to.content))
+	if err != nil {
+		return "", 0, "not shown: " + err.Error()
+	}
+
 	unified, err := udiff.ToUnifiedDiff(from.label(v.Path), to.label(v.Path),
 		string(from.content), edits, udiff.DefaultContextLines)
 	if err != nil {

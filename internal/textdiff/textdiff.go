@@ -1,0 +1,35 @@
+// Package textdiff compares untrusted texts line by line, with bounded memory.
+package textdiff
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/aymanbagabas/go-udiff"
+)
+
+// maxLines limits both versions together. A line takes about 100 bytes during a comparison, even if it is empty.
+const maxLines = 200_000
+
+// Edits returns the edits that turn before into after. It fails if they have too many lines.
+func Edits(before, after string) ([]udiff.Edit, error) {
+	if before == after {
+		return nil, nil
+	}
+
+	if strings.Count(before, "\n")+strings.Count(after, "\n") > maxLines {
+		return nil, fmt.Errorf("the two versions have more than %d lines together", maxLines)
+	}
+
+	return udiff.Lines(before, after), nil
+}
+
+// Unified returns a unified diff with the labels from and to, or "" if the versions are equal. It fails like Edits.
+func Unified(from, to, before, after string) (string, error) {
+	edits, err := Edits(before, after)
+	if err != nil {
+		return "", err
+	}
+
+	return udiff.ToUnified(from, to, before, edits, udiff.DefaultContextLines)
+}
