@@ -209,6 +209,8 @@ type expander struct {
 	// early validates each resource before it is added, so that errors can name their part. If it is nil, only the
 	// finished application is validated.
 	early *checker
+
+	trees TreeBudget
 }
 
 // part evaluates the templates of one declared resource, tree or handler (a part) for a host, and adds the results to
@@ -459,7 +461,12 @@ func (x *expander) add(p part, v preserver) error {
 
 		x.to.Files[v.Name] = stored
 	case *Tree:
-		x.to.expandTreeOf(&x.from.Document, v, p.value.(*Tree).entries)
+		entries := p.value.(*Tree).entries
+		if err := x.trees.Spend(v, entries); err != nil {
+			return err
+		}
+
+		x.to.expandTreeOf(&x.from.Document, v, entries)
 	case *Handler:
 		if err := x.resolveActions(v); err != nil {
 			return err

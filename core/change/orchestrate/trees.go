@@ -3,6 +3,7 @@ package orchestrate
 import (
 	"fmt"
 	"reflect"
+	"slices"
 
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/lookup"
@@ -82,7 +83,7 @@ func TreeContent(r state.Reader, orgID, appID, name string) (*filetree.Tree, err
 	}
 
 	for _, entry := range tree.Entries {
-		if !entry.IsFile() {
+		if !entry.IsFile() || tree.Contents[entry.Digest] != nil {
 			continue
 		}
 
@@ -140,6 +141,18 @@ func expandTrees(r state.Reader, a *model.ApplicationRow) error {
 // checkTrees expands the trees of a modified application row, and validates the templates in them that differ from the
 // stored row.
 func checkTrees(tx *state.Tx, a *model.ApplicationRow) error {
+	var budget model.TreeBudget
+	for i, t := range a.Document.Trees {
+		entries, err := manifestOf(tx, a, t.Name)
+		if err != nil {
+			return err
+		}
+
+		if err := budget.Spend(&a.Document.Trees[i], entries); err != nil {
+			return err
+		}
+	}
+
 	if err := expandTrees(tx, a); err != nil {
 		return err
 	}
@@ -162,13 +175,23 @@ func checkTrees(tx *state.Tx, a *model.ApplicationRow) error {
 // retainedManifests returns the manifests that carry over to a new document of an application. A tree keeps its content
 // if either its name or its path is unchanged.
 func retainedManifests(a *model.ApplicationRow, doc *model.Application) map[string]model.FileState {
+	declared := map[string]bool{}
+	for _, t := range doc.Trees {
+		declared[t.Name] = true
+	}
+
+	renamed := map[string]model.FileState{} // by path; the first tree takes precedence
+	for _, old := range slices.Backward(a.Document.Trees) {
+		if st, ok := a.Manifests[old.Name]; ok && !declared[old.Name] {
+			renamed[old.Path] = st
+		}
+	}
+
 	kept := map[string]model.FileState{}
 	for _, t := range doc.Trees {
 		st, ok := a.Manifests[t.Name]
-		for _, old := range a.Document.Trees {
-			if !ok && old.Path == t.Path && doc.Tree(old.Name) == nil {
-				st, ok = a.Manifests[old.Name]
-			}
+		if !ok {
+			st, ok = renamed[t.Path]
 		}
 
 		if ok {

@@ -31,7 +31,7 @@ func Unpack(archive []byte) (*Tree, error) {
 		return nil, err
 	}
 
-	return b.tree(), nil
+	return b.tree()
 }
 
 func damaged(err error) error {
@@ -122,7 +122,15 @@ func (b *builder) addZip(archive []byte) error {
 		return damaged(err)
 	}
 
+	unread := uint64(len(archive))
 	for _, f := range r.File {
+		// Every entry could point to the same long data that unpacks to nothing.
+		if f.CompressedSize64 > unread {
+			return damaged(errors.New("its entries overlap, or reach beyond its end"))
+		}
+
+		unread -= f.CompressedSize64
+
 		// The high byte of CreatorVersion identifies the system that wrote the entry.
 		const unix, macOS = 3, 19
 		name := f.Name

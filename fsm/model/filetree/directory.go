@@ -66,7 +66,7 @@ func ReadDir(fsys fs.FS, top string, omit map[string]bool) (*Tree, error) {
 		return nil, err
 	}
 
-	return b.tree(), nil
+	return b.tree()
 }
 
 // Write writes the tree into dir, an empty directory below root. It sets each mode explicitly, so the umask has no

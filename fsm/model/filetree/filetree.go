@@ -23,6 +23,7 @@ const (
 	MaxArchive = 64 << 20 // an archive, before and after decompression
 	maxBytes   = 32 << 20 // all files
 	maxFile    = 8 << 20
+	maxConfig  = 256 << 10 // an ansible.cfg
 	maxPath    = 1024
 )
 
@@ -40,7 +41,7 @@ type Tree struct {
 }
 
 // FromEntries returns the tree with the given entries, after the same checks as for an archive. contents must have the
-// content of each file by its digest.
+// content of each file by its digest, and the tree shares them.
 func FromEntries(entries []model.TreeEntry, contents map[string][]byte) (*Tree, error) {
 	b := newBuilder()
 	for _, e := range entries {
@@ -56,9 +57,14 @@ func FromEntries(entries []model.TreeEntry, contents map[string][]byte) (*Tree, 
 		if err := b.add(e.Path, mode, open); err != nil {
 			return nil, err
 		}
+
+		// Drop the builder's copy, or many trees would multiply one content.
+		if _, ok := b.contents[e.Digest]; ok {
+			b.contents[e.Digest] = contents[e.Digest]
+		}
 	}
 
-	return b.tree(), nil
+	return b.tree()
 }
 
 // builder checks and collects entries.
@@ -73,10 +79,15 @@ func newBuilder() *builder {
 	return &builder{entries: map[string]model.TreeEntry{}, given: map[string]bool{}, contents: map[string][]byte{}}
 }
 
-func (b *builder) tree() *Tree {
+func (b *builder) tree() (*Tree, error) {
+	if err := b.checkConfigs(); err != nil {
+		return nil, err
+	}
+
 	passwords := b.removePasswords()
 	byPath := func(a, b model.TreeEntry) int { return strings.Compare(a.Path, b.Path) }
-	return &Tree{Entries: slices.SortedFunc(maps.Values(b.entries), byPath), Contents: b.contents, Passwords: passwords}
+	entries := slices.SortedFunc(maps.Values(b.entries), byPath)
+	return &Tree{Entries: entries, Contents: b.contents, Passwords: passwords}, nil
 }
 
 // add validates one archive or directory entry and adds it to the tree, with a normalized path and mode. It skips the
@@ -214,7 +225,7 @@ func unreadable(name string, err error) error {
 // checkPath rejects a path that is too long, leads outside the tree, or contains characters that are unsafe to display.
 func checkPath(name string) error {
 	switch {
-	case len(path.Clean(name)) > maxPath:
+	case len(name) > 2*maxPath || len(path.Clean(name)) > maxPath: // cleaning would hide millions of slashes
 		return model.Errorf(model.Invalid, "the path that begins with %.60q has %d bytes: shorten it to %d",
 			name, len(name), maxPath)
 	case path.IsAbs(name) || slices.Contains(strings.Split(strings.ReplaceAll(name, `\`, "/"), "/"), ".."):

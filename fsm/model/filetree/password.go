@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/pattern"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
@@ -27,6 +28,17 @@ func PasswordSources(option func(name string) []string) (files []string) {
 	}
 
 	return files
+}
+
+// checkConfigs refuses a large ansible.cfg, because each comma in it can become a string.
+func (b *builder) checkConfigs() error {
+	for name := range b.entries {
+		if path.Base(name) == resourcetype.AnsibleConfig && len(b.content(name)) > maxConfig {
+			return model.Errorf(model.TooLarge, "%q has more than %d bytes: shorten it", name, maxConfig)
+		}
+	}
+
+	return nil
 }
 
 // removePasswords removes the files that hold a password of Ansible, and returns their paths. Those are the files that
