@@ -55,7 +55,7 @@ func exportSite(c *call, r state.Reader, at scope) (any, error) {
 
 	state.Admit(r, at.org.ID)
 	c.showsSecret = unmasked
-	return siteOrganization(c, r, at, c.caller).Export(unmasked)
+	return siteOrganization(c, r, at, c.caller).Export(c.req.Context(), unmasked)
 }
 
 // showSiteComparison compares a site without trying its writes, so it also serves callers who may not apply the site.
@@ -91,7 +91,7 @@ func compareSite(c *call, r state.Reader, at scope, doc model.SiteRequest) (*sit
 		r = revision.Head(r, track.ID)
 	}
 
-	return siteOrganization(c, r, at, author).Compare(doc)
+	return siteOrganization(c, r, at, author).Compare(c.req.Context(), doc)
 }
 
 // decodeSite decodes a large body once, however often its transaction runs.
@@ -120,8 +120,12 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteRequest) (any, err
 		return nil, compared.Refusal
 	}
 
-	edits, provisions := compared.Operations()
-	c.siteDigest = state.Digest(model.ToJSON([]any{doc.Site, doc.Hotfix, edits, provisions}))
+	edits, provisions, err := compared.Operations()
+	if err != nil {
+		return nil, err
+	}
+
+	c.siteDigest = state.Digest(model.ToJSON([]any{doc.Site, doc.Hotfix, site.Digest(edits), site.Digest(provisions)}))
 	c.addWarnings(compared.Warnings()[:min(len(compared.Warnings()), maxWarnings)])
 	err = writeSite(c, tx, at, doc, len(edits) > 0, func() error {
 		return compared.Run(tx, edits, func(op site.Operation) (any, error) { return writeSitePart(c, tx, op) })

@@ -1,10 +1,12 @@
 package site
 
 import (
+	"context"
 	"fmt"
 	"path"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/siterecord"
@@ -19,6 +21,7 @@ type Comparison struct {
 
 	org     Organization
 	request model.SiteRequest
+	budget  *budget
 	owners
 
 	differences []Difference
@@ -35,23 +38,29 @@ type Comparison struct {
 //
 // A content counts as missing unless an object that the site declares has it now. The organization stores other
 // contents too, such as rendered files, and admitting that would confirm a guess at the secrets in them.
-func (org Organization) Compare(req model.SiteRequest) (*Comparison, error) {
+func (org Organization) Compare(ctx context.Context, req model.SiteRequest) (*Comparison, error) {
+	memory := &budget{ctx: ctx}
+	if err := memory.spendOnRequest(req, org.BodyBytes); err != nil {
+		return nil, err
+	}
+
 	local, base, err := decodeRequest(org.Row.Name, req)
 	if err != nil {
 		return nil, err
 	}
 
-	c := &Comparison{org: org, request: req, owners: readOwners(org.State, org.Row.ID, req)}
+	c := &Comparison{org: org, request: req, budget: memory, owners: readOwners(org.State, org.Row.ID, req)}
 	wanted := &interest{hosts: map[string][]string{}, contents: map[TypedName]bool{}, owners: c.owners}
 	wanted.add(local)
 	wanted.add(base)
 
-	l := &loader{Organization: org, interest: wanted, unmasks: true}
+	l := &loader{Organization: org, interest: wanted, unmasks: true, budget: memory}
+	l.loaded = func(o *Object) error { return memory.spend(objectBytes + o.documentBytes) }
 	if err := l.load(); err != nil {
 		return nil, err
 	}
 
-	c.result.Missing, err = fillContents(slices.Concat(local.Objects, base.Objects), l.contents, req.Contents)
+	c.result.Missing, err = fillContents(memory, slices.Concat(local.Objects, base.Objects), l.contents, req.Contents)
 	if err != nil {
 		return nil, err
 	}
@@ -71,11 +80,15 @@ func (org Organization) Compare(req model.SiteRequest) (*Comparison, error) {
 		// If the environment lacks a version that the base has locked, compareHotfix has a better error.
 		_ = c.keepLockedCopies(base, server)
 		c.compareHotfix(Hotfix{Base: base, Edited: local}, server)
-		return c, nil
+	} else {
+		c.compare(local, server)
+		c.planOwnership(local, server)
 	}
 
-	c.compare(local, server)
-	c.planOwnership(local, server)
+	if err := memory.spendOnDifferences(c.differences); err != nil {
+		return nil, err
+	}
+
 	return c, nil
 }
 
@@ -85,6 +98,8 @@ func decodeRequest(org string, req model.SiteRequest) (local, base *Tree, err er
 	case len(req.Only)+len(req.Destroy)+len(req.Merged)+len(req.Override) > maxListed:
 		return nil, nil, model.Errorf(model.Invalid,
 			"only, destroy, merged, override: specify at most %d together", maxListed)
+	case len(strings.Join(req.Only, "")) > maxOnlyBytes:
+		return nil, nil, model.Errorf(model.Invalid, "only: specify at most %d bytes of paths", maxOnlyBytes)
 	case (req.Hotfix == "") != (req.Before == nil):
 		return nil, nil, model.Errorf(model.Invalid, "hotfix, before: specify both or neither")
 	case req.Hotfix != "" && (req.TakeOver || len(req.Only)+len(req.Destroy)+len(req.Exported) > 0):
@@ -172,7 +187,7 @@ func (c *Comparison) refuseMissingSecrets(objects []*Object, onServer map[string
 	}
 
 	if len(missing) > 0 && c.Refusal == nil {
-		c.result.MissingSecrets = missing
+		c.result.MissingSecrets = missing[:min(len(missing), maxListed)]
 		c.Refusal = model.Errorf(model.Conflict,
 			"the site has masked secrets whose values the server does not provide: %s; nothing was done: write the values "+
 				"into the site, set them with muster secret set, or remove them", model.SomeNames(missing))

@@ -11,8 +11,6 @@ import (
 	"sync"
 	"unicode/utf8"
 
-	"github.com/aymanbagabas/go-udiff"
-
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/core/comodit/appformat"
@@ -20,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/internal/redact"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/textdiff"
 )
 
 // Actions of a Difference.
@@ -49,6 +48,9 @@ type Field struct {
 	// and for a tree it is treePart. Both are empty for a field of the object's own document.
 	list, item string
 	extra      bool // only the server has it
+
+	// texts has the server's and the site's version of a text file, for withLines.
+	texts [][]byte
 }
 
 const contentPart = "content"
@@ -247,25 +249,36 @@ func declaredMemberships(accounts any) (declared []bool) {
 	return declared
 }
 
-// contentField adds two contents to a difference, or their sizes if they are binary or large.
+// contentField returns the difference between two contents, with their sizes.
 func contentField(f Field, server, local []byte) Field {
 	f.Name += " content"
 	if len(server)+len(local) <= maxDiffed && utf8.Valid(server) && utf8.Valid(local) {
-		return newField(f, string(resourcetype.HideCiphertexts(server)), string(resourcetype.HideCiphertexts(local)))
+		f.texts = [][]byte{server, local}
 	}
 
 	return newField(f, len(server), len(local))
+}
+
+// withLines returns the difference of a text file with its lines instead of its sizes.
+func (f Field) withLines() Field {
+	server := resourcetype.HideCiphertexts(f.texts[0])
+	local := resourcetype.HideCiphertexts(f.texts[1])
+	return newField(Field{Name: f.Name}, string(server), string(local))
 }
 
 // newField adds the values to a difference.
 func newField(f Field, server, local any) Field {
 	a, okA := server.(string)
 	b, okB := local.(string)
-	if okA && okB && strings.Contains(a+b, "\n") {
-		f.Diff = udiff.Unified("server", "site", a, b)
-	} else {
+	if !okA || !okB || !strings.Contains(a+b, "\n") {
 		f.Server = server
 		f.Folder = local
+		return f
+	}
+
+	var err error
+	if f.Diff, err = textdiff.Unified("server", "site", a, b); err != nil {
+		f.Diff = "not shown: " + err.Error()
 	}
 
 	return f

@@ -204,11 +204,12 @@ func FuzzDecodeRequest(f *testing.F) {
 			t.Skip("refused")
 		}
 
-		_, _ = fillContents(local.Objects, Contents{}, nil)
+		memory := &budget{ctx: t.Context()}
+		_, _ = fillContents(memory, local.Objects, Contents{}, nil)
 		for _, server := range []*Tree{{}, local} {
-			c := &Comparison{}
+			c := &Comparison{budget: memory}
 			c.compare(local, server.withRenames(local))
-			c.Operations()
+			_, _, _ = c.Operations()
 			c.describe(nil)
 		}
 	})

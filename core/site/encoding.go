@@ -2,6 +2,7 @@ package site
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,14 +18,17 @@ import (
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/jsonsize"
 )
 
 // Limits of a site in a request.
 const (
 	maxObjects       = 100_000
 	maxObjectBytes   = 4 << 20   // of one document
+	maxObjectValues  = 500_000   // of one document
 	maxComparedBytes = 256 << 20 // of all files, in the site and on the server each
-	maxListed        = 1000      // paths in Only, and hosts in Destroy
+	maxListed        = 1000      // paths in Only, hosts in Destroy, and reported missing secrets
+	maxOnlyBytes     = 32 << 10  // of all paths in Only, which are compared with every object
 )
 
 // Contents has the contents of files by their digests.
@@ -40,42 +44,46 @@ func (all Contents) add(content []byte) (digest string) {
 // has filtered out.
 func (t *Tree) Encode(contents Contents) (objects []model.SiteObject) {
 	for _, o := range t.all().Objects {
-		encoded := model.SiteObject{
-			Type:        o.Type.Name,
-			Name:        o.fullName(),
-			Document:    model.ToJSON(o.Doc),
-			Files:       map[string]string{},
-			Trees:       map[string][]model.TreeEntry{},
-			Machine:     o.WantsMachine || o.Machine != nil,
-			Defaults:    o.UsesDefaults,
-			OnlyNamed:   o.OnlyNamed,
-			RenamedFrom: o.RenamedFrom,
-			Source:      o.Source,
-			Lock:        o.Lock,
-		}
-
-		if o.unmasked != nil {
-			encoded.Unmasked = model.ToJSON(o.unmasked)
-		}
-
-		for name, content := range o.Contents {
-			encoded.Files[name] = contents.add(content)
-		}
-
-		for name, tree := range o.Trees {
-			encoded.Trees[name] = append([]model.TreeEntry{}, tree.Entries...)
-			maps.Copy(contents, tree.Contents)
-		}
-
-		objects = append(objects, encoded)
+		objects = append(objects, o.encode(contents))
 	}
 
 	return objects
 }
 
+func (o *Object) encode(contents Contents) model.SiteObject {
+	encoded := model.SiteObject{
+		Type:        o.Type.Name,
+		Name:        o.fullName(),
+		Document:    model.ToJSON(o.Doc),
+		Files:       map[string]string{},
+		Trees:       map[string][]model.TreeEntry{},
+		Machine:     o.WantsMachine || o.Machine != nil,
+		Defaults:    o.UsesDefaults,
+		OnlyNamed:   o.OnlyNamed,
+		RenamedFrom: o.RenamedFrom,
+		Source:      o.Source,
+		Lock:        o.Lock,
+	}
+
+	if o.unmasked != nil {
+		encoded.Unmasked = model.ToJSON(o.unmasked)
+	}
+
+	for name, content := range o.Contents {
+		encoded.Files[name] = contents.add(content)
+	}
+
+	for name, tree := range o.Trees {
+		encoded.Trees[name] = append([]model.TreeEntry{}, tree.Entries...)
+		maps.Copy(contents, tree.Contents)
+	}
+
+	return encoded
+}
+
 // DecodeExport returns the tree of an exported organization. Names become paths, so it doesn't trust the server.
 // It returns an Invalid error for a field from a newer version, which a site could not express.
-func DecodeExport(org string, export model.SiteExport) (*Tree, error) {
+func DecodeExport(ctx context.Context, org string, export model.SiteExport) (*Tree, error) {
 	tree, err := decode(org, export.Objects)
 	if err != nil {
 		return nil, err
@@ -87,7 +95,7 @@ func DecodeExport(org string, export model.SiteExport) (*Tree, error) {
 		}
 	}
 
-	missing, err := fillContents(tree.Objects, Contents{}, export.Contents)
+	missing, err := fillContents(&budget{ctx: ctx}, tree.Objects, Contents{}, export.Contents)
 	if len(missing) > 0 {
 		return nil, model.Errorf(model.Invalid, "the export lacks the content with the digest %.64q", missing[0])
 	}
@@ -181,6 +189,12 @@ func (o *Object) decode(encoded model.SiteObject) (err error) {
 
 // decodeDeclared is like decode for the objects of a request. It also refuses what the comparison would ignore.
 func decodeDeclared(org string, objects []model.SiteObject) (*Tree, error) {
+	for _, o := range objects {
+		if err := jsonsize.Check("the document", o.Document, maxObjectValues); err != nil {
+			return nil, model.Errorf(model.TooLarge, "%.40s %.200q: %v: split it", o.Type, o.Name, err)
+		}
+	}
+
 	tree, err := decode(org, objects)
 	if err != nil {
 		return nil, err
@@ -224,7 +238,7 @@ func (o *Object) checkDeclared() error {
 
 // fillContents adds the contents that decoded objects name, from known and sent. If some are in neither, it only
 // returns their digests.
-func fillContents(objects []*Object, known Contents, sent [][]byte) (missing []string, err error) {
+func fillContents(memory *budget, objects []*Object, known Contents, sent [][]byte) (missing []string, err error) {
 	for _, content := range sent {
 		known.add(content)
 	}
@@ -235,8 +249,13 @@ func fillContents(objects []*Object, known Contents, sent [][]byte) (missing []s
 		for _, digest := range o.contentDigests() {
 			content, ok := known[digest]
 			size += len(content)
-			if !ok {
-				missing = append(missing, digest)
+			if ok {
+				continue
+			}
+
+			missing = append(missing, digest)
+			if err := memory.spend(encodingCopies * jsonsize.Escaped(digest)); err != nil {
+				return nil, err
 			}
 		}
 	}
@@ -256,6 +275,10 @@ func fillContents(objects []*Object, known Contents, sent [][]byte) (missing []s
 
 		for name, tree := range o.Trees {
 			if o.Trees[name], err = filetree.FromEntries(tree.Entries, known); err != nil {
+				return nil, err
+			}
+
+			if err := memory.spendOnTree(name, o.Trees[name]); err != nil {
 				return nil, err
 			}
 		}

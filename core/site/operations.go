@@ -25,11 +25,26 @@ type Operation struct {
 	Body   []byte
 
 	// These take the place of an uploaded body.
-	Files map[string][]byte // by name
+	Files map[string][]byte `json:"-"` // by name
 	Tree  *filetree.Tree    `json:"-"` // Body has its entries, which identify it for a plan's ID
 
 	object  *Object
 	creates bool // the result is the object's document
+}
+
+// Digest identifies what operations write. It encodes one at a time, because many can share one large content.
+func Digest(ops []Operation) string {
+	var digests []string
+	for _, op := range ops {
+		files := map[string]string{}
+		for name, content := range op.Files {
+			files[name] = state.Digest(content)
+		}
+
+		digests = append(digests, state.Digest(model.ToJSON([]any{op, files})))
+	}
+
+	return state.Digest(model.ToJSON(digests))
 }
 
 // op returns an operation on the object.
@@ -79,10 +94,16 @@ func WithTitle(title string, err error) error {
 }
 
 // Operations returns the operations that apply the differences, in order. The ones that provision hosts are separate,
-// because they must follow the delivery of the edits.
-func (c *Comparison) Operations() (edits, provisions []Operation) {
+// because they must follow the delivery of the edits. It returns a TooLarge error if they take too much memory.
+func (c *Comparison) Operations() (edits, provisions []Operation, err error) {
 	var renames, applications []Operation
 	for _, d := range c.differences {
+		if d.local != nil {
+			if err := c.budget.spendOnWrite(d.local); err != nil {
+				return nil, nil, err
+			}
+		}
+
 		if d.renames() {
 			old := d.server.beforeRename
 			renames = append(renames, old.op(old.Type.Route+".update").withBody(map[string]string{"name": d.local.Name}))
@@ -102,7 +123,7 @@ func (c *Comparison) Operations() (edits, provisions []Operation) {
 	}
 
 	// Everything else uses the new names, and settings are checked against the applications' new parameters.
-	return slices.Concat(renames, applications, edits), provisions
+	return slices.Concat(renames, applications, edits), provisions, nil
 }
 
 // deletion returns the operations that delete a server's object. owned is what the site owns.

@@ -3,8 +3,6 @@ package site
 import (
 	"cmp"
 	"encoding/json"
-	"maps"
-	"reflect"
 	"slices"
 
 	"github.com/muster-hq/muster/api/spec"
@@ -14,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -28,48 +27,8 @@ type Organization struct {
 	Read func(op Operation) (any, error)
 	// MayCall reports whether the caller has the permission that a route requires, at the organization.
 	MayCall func(route string) bool
-}
-
-// Export returns everything in the organization that a site can declare. If withSecrets is set, the objects with masks
-// also have their unmasked documents.
-func (org Organization) Export(withSecrets bool) (export model.SiteExport, err error) {
-	l := &loader{Organization: org, unmasks: withSecrets}
-	if err := l.load(); err != nil {
-		return export, err
-	}
-
-	for _, o := range l.tree.Objects {
-		spec.DropUnknownFields(reflect.TypeOf(o.Type.New()), o.Doc)
-		spec.DropUnknownFields(reflect.TypeOf(o.Type.New()), cmp.Or(o.unmasked, o.Doc))
-	}
-
-	export.Objects = l.tree.Encode(l.contents)
-	for _, digest := range slices.Sorted(maps.Keys(l.contents)) {
-		export.Contents = append(export.Contents, append([]byte{}, l.contents[digest]...))
-	}
-
-	// An export that lacks some of a site's settings must not pass for that site, because applying it would delete them.
-	hidden := l.hiddenSettings()
-	for _, record := range state.List[model.SiteRow](org.State, model.ObjectsOf(org.Row.ID)) {
-		if !slices.ContainsFunc(record.Objects, func(id string) bool { return hidden[id] }) {
-			export.Applies = append(export.Applies, record.LastApply.ID)
-		}
-	}
-
-	return export, nil
-}
-
-// hiddenSettings returns the IDs of the settings that the loaded documents omit because the caller may not read them.
-func (l *loader) hiddenSettings() set {
-	hidden := set{}
-	for _, o := range l.tree.Objects {
-		shown := Items(o.Doc, "settings")
-		for _, row := range lookup.SettingRows(l.State, idIn(o.Doc)) {
-			hidden[row.ID] = shown[row.Name] == nil
-		}
-	}
-
-	return hidden
+	// BodyBytes is the size of the request's body, which counts toward the memory of a comparison.
+	BodyBytes int
 }
 
 // interest is the part of an organization that the comparison with a site needs.
@@ -99,6 +58,9 @@ type loader struct {
 	Organization
 	interest *interest // nil for everything
 	unmasks  bool      // it sets Object.unmasked
+	budget   *budget
+	// loaded is called for each object after its descendants. It must pay for the object's documents, or drop them.
+	loaded func(o *Object) error
 
 	layout   archive.Layout
 	tree     *Tree
@@ -143,7 +105,7 @@ func (l *loader) add(o *Object) error {
 		}
 	}
 
-	return nil
+	return l.loaded(o)
 }
 
 // read returns a document without what is not configuration.
@@ -153,7 +115,13 @@ func (l *loader) read(op Operation) (*ordered.Object, error) {
 		return nil, err
 	}
 
-	doc, err := ordered.DecodeObject(model.ToJSON(value))
+	text := model.ToJSON(value)
+	op.object.documentBytes += documentBytes(text)
+	if err := l.budget.check(op.object.documentBytes); err != nil {
+		return nil, err
+	}
+
+	doc, err := ordered.DecodeObject(text)
 	if err != nil {
 		return nil, err
 	}
@@ -245,8 +213,9 @@ func (l *loader) readContents(o *Object) (err error) {
 
 	id := idIn(o.Doc)
 	if picture, err := orchestrate.Thumb(l.State, l.Row.ID, id); err == nil {
-		o.Contents[archive.PictureFile] = picture
-		l.contents.add(picture)
+		if o.Contents[archive.PictureFile], err = l.keep(state.Digest(picture), picture); err != nil {
+			return err
+		}
 	}
 
 	for _, name := range ItemNames(o.Doc, "files") {
@@ -255,18 +224,13 @@ func (l *loader) readContents(o *Object) (err error) {
 			return err
 		}
 
-		o.Contents[archive.FilesDir+"/"+name] = content
-		if err := l.keep(Contents{state.Digest(content): content}); err != nil {
+		if o.Contents[archive.FilesDir+"/"+name], err = l.keep(state.Digest(content), content); err != nil {
 			return err
 		}
 	}
 
 	for _, name := range o.TreeNames() {
-		if o.Trees[name], err = orchestrate.TreeContent(l.State, l.Row.ID, id, name); err != nil {
-			return err
-		}
-
-		if err := l.keep(o.Trees[name].Contents); err != nil {
+		if o.Trees[name], err = l.readTree(id, name); err != nil {
 			return err
 		}
 	}
@@ -274,18 +238,35 @@ func (l *loader) readContents(o *Object) (err error) {
 	return nil
 }
 
-// keep adds contents to l.contents, and limits their total size.
-func (l *loader) keep(contents Contents) error {
-	for digest, content := range contents {
-		l.contents[digest] = content
-		l.bytes += len(content)
+func (l *loader) readTree(appID, name string) (*filetree.Tree, error) {
+	tree, err := orchestrate.TreeContent(l.State, l.Row.ID, appID, name)
+	if err != nil {
+		return nil, err
 	}
 
+	for digest, content := range tree.Contents {
+		if tree.Contents[digest], err = l.keep(digest, content); err != nil {
+			return nil, err
+		}
+	}
+
+	return tree, l.budget.spendOnTree(name, tree)
+}
+
+// keep adds a content to l.contents, and returns the copy that all its uses share. Every use counts toward
+// maxComparedBytes, because reading it takes time.
+func (l *loader) keep(digest string, content []byte) ([]byte, error) {
+	l.bytes += len(content)
 	if l.bytes > maxComparedBytes {
-		return errTooManyBytes()
+		return nil, errTooManyBytes()
 	}
 
-	return nil
+	if shared := l.contents[digest]; len(shared) > 0 {
+		return shared, nil
+	}
+
+	l.contents[digest] = content
+	return content, l.budget.spend(len(content))
 }
 
 // childNames returns the names of owner's children of type t.
@@ -297,12 +278,22 @@ func (l *loader) childNames(owner *Object, t model.Type) ([]string, error) {
 		return NamesIn(owner.Doc.Get(t.Path)), nil
 	}
 
-	list, err := l.read(owner.op(t.Route + ".list").withFlag("obfuscate"))
+	value, err := l.Read(owner.op(t.Route + ".list").withFlag("obfuscate"))
 	if err != nil {
 		return nil, err
 	}
 
-	return ItemNames(list, "items"), nil
+	// The list has the documents of all children, so decode only their names.
+	list, err := model.Decode[spec.List[struct {
+		Name string `json:"name"`
+	}]](model.ToJSON(value))
+
+	var names []string
+	for _, item := range list.Items {
+		names = append(names, item.Name)
+	}
+
+	return names, err
 }
 
 // hostNames returns the names of an environment's hosts that are of interest and that the caller may read.

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/jsonsize"
 )
 
 // Result describes the comparison for the caller. r is the state in which it looks for overridden settings: the state
@@ -27,6 +28,9 @@ func (c *Comparison) Result(r state.Reader) model.SiteComparison {
 // Warnings returns the warnings of Result.
 func (c *Comparison) Warnings() []string { return c.result.Warnings }
 
+// maxShownBytes limits the total size of the files whose lines a comparison shows.
+const maxShownBytes = 8 << 20
+
 // describe completes c.result. edits is the result of manualEdits.
 func (c *Comparison) describe(edits map[string]*model.RevisionRow) model.SiteComparison {
 	result := c.result
@@ -34,6 +38,8 @@ func (c *Comparison) describe(edits map[string]*model.RevisionRow) model.SiteCom
 		result.Refusal = c.Refusal.Error()
 	}
 
+	remaining := maxShownBytes
+	omitted := 0
 	for _, d := range c.differences {
 		o := cmp.Or(d.local, d.server)
 		described := model.SiteDifference{
@@ -51,11 +57,25 @@ func (c *Comparison) describe(edits map[string]*model.RevisionRow) model.SiteCom
 				f.Name = "hosts"
 			}
 
+			if f.texts != nil {
+				if size := jsonsize.Escaped(f.texts[0]) + jsonsize.Escaped(f.texts[1]); size <= remaining {
+					remaining -= size
+					f = f.withLines()
+				} else {
+					omitted++
+				}
+			}
+
 			described.Fields = append(described.Fields,
 				model.SiteField{Name: f.Name, Server: optionalJSON(f.Server), Folder: optionalJSON(f.Folder), Diff: f.Diff})
 		}
 
 		result.Differences = append(result.Differences, described)
+	}
+
+	if omitted > 0 {
+		result.Warnings = append(slices.Clip(result.Warnings), fmt.Sprintf("the changed files have more than %d MiB, so "+
+			"only the size is shown for %d of them: select fewer applications with --only", maxShownBytes>>20, omitted))
 	}
 
 	return result

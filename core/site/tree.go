@@ -59,7 +59,8 @@ func (t *Tree) Only(paths ...string) *Tree {
 // IsAtOrBelow reports whether a path in the layout is one of the given paths, or below one of them.
 func IsAtOrBelow(path string, paths []string) bool {
 	return slices.ContainsFunc(paths, func(p string) bool {
-		return strings.HasPrefix(path+"/", strings.Trim(p, "/")+"/")
+		rest, ok := strings.CutPrefix(path, strings.Trim(p, "/"))
+		return ok && (rest == "" || rest[0] == '/')
 	})
 }
 

@@ -58,7 +58,7 @@ func exportSite(s *session, dir, org string) error {
 		return err
 	}
 
-	tree, err := site.DecodeExport(org, export)
+	tree, err := site.DecodeExport(s.ctx, org, export)
 	if err != nil {
 		return err
 	}

@@ -182,7 +182,7 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 	}
 
 	for _, tree := range []**site.Tree{&p.local, &p.server} {
-		if *tree, err = site.DecodeExport("acme", export); err != nil {
+		if *tree, err = site.DecodeExport(t.Context(), "acme", export); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -1,0 +1,282 @@
+package api_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http/httptest"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/filetree"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/testenv"
+)
+
+// These tests measure the heap of the process, so they don't run in parallel.
+
+// peakMegabytes returns how much the live heap grows at most while f runs.
+func peakMegabytes(f func()) int {
+	defer debug.SetGCPercent(debug.SetGCPercent(25)) // only a collection updates the metric
+
+	live := func() int {
+		samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+		metrics.Read(samples)
+		return int(samples[0].Value.Uint64() / 1e6)
+	}
+
+	runtime.GC()
+	runtime.GC() // the second collection empties the pools of buffers
+	before := live()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		f()
+	}()
+
+	peak := before
+	for ticks := time.Tick(time.Millisecond); ; {
+		select {
+		case <-ticks:
+			peak = max(peak, live())
+		case <-done:
+			return max(peak, live()) - before
+		}
+	}
+}
+
+// serveDirectly passes a request to the API without the checks of newSite, which copy bodies.
+func (s *site) serveDirectly(e exchange) *httptest.ResponseRecorder {
+	r := httptest.NewRequestWithContext(s.t.Context(), e.method, "/api"+e.path, strings.NewReader(e.body))
+	r.SetBasicAuth("admin", adminPassword)
+	r.Header.Set("Content-Type", "application/json")
+	if strings.HasPrefix(e.body, "--B") {
+		r.Header.Set("Content-Type", "multipart/form-data; boundary=B")
+	}
+
+	response := httptest.NewRecorder()
+	s.api.Handler().ServeHTTP(response, r)
+	return response
+}
+
+// expectWithinMemory is like play for one exchange, which must not take more than 256 MB.
+func (s *site) expectWithinMemory(method, path, body string, status int, want string) {
+	s.t.Helper()
+	var response *httptest.ResponseRecorder
+	start := time.Now()
+	peak := peakMegabytes(func() { response = s.serveDirectly(exchange{method, path, body, status, want}) })
+
+	s.t.Logf("%s %s: %d MB, %s", method, path, peak, time.Since(start).Round(time.Millisecond))
+	if peak > 256 || response.Code != status || !strings.Contains(response.Body.String(), want) {
+		s.t.Fatalf("%d MB for %d %.200s, want at most 256 MB for %d with %q",
+			peak, response.Code, response.Body, status, want)
+	}
+}
+
+// jsonItems returns n items for a JSON list or object, in which # stands for the item's index.
+func jsonItems(n int, item string) string {
+	items := make([]string, n)
+	for i := range items {
+		items[i] = strings.ReplaceAll(item, "#", fmt.Sprint(i))
+	}
+
+	return strings.Join(items, ",")
+}
+
+func siteDeclaring(objects string, contents ...string) string {
+	var encoded [][]byte
+	for _, content := range contents {
+		encoded = append(encoded, []byte(content))
+	}
+
+	list, _ := json.Marshal(encoded)
+	return `{"site": "s", "objects": [{"type": "organization"}, ` + objects + `], "contents": ` + string(list) + `}`
+}
+
+// applicationOfCopies returns a site's application with n files that have the same content.
+func applicationOfCopies(name string, n int, content string) string {
+	return `{"type": "application", "name": "` + name + `",
+		"document": {"format": 2, "files": [` + jsonItems(n, `{"name": "f#", "path": "/f#"}`) + `]},
+		"files": {` + jsonItems(n, `"files/f#": "`+state.Digest([]byte(content))+`"`) + `}}`
+}
+
+// applicationWithTree returns a site's application with a tree of n files that have the same content.
+func applicationWithTree(name string, n int, content string) string {
+	entry := `{"path": "roles/common/files/#.conf", "mode": 420, "digest": "` + state.Digest([]byte(content)) + `"}`
+	return `{"type": "application", "name": "` + name + `",
+		"document": {"format": 2, "trees": [{"name": "t", "path": "/t"}]},
+		"trees": {"t": [` + jsonItems(n, entry) + `]}}`
+}
+
+func siteWithTrees(trees string) string {
+	return siteDeclaring(`{"type": "application", "name": "web", "trees": {` + trees + `}}`)
+}
+
+const (
+	compareInAcme = inAcme + "/_compare"
+	siteMemory    = "more than 160 MiB of memory"
+)
+
+func TestSmallRequestsDoNotExpandBeyondTheMemoryLimit(t *testing.T) {
+	for name, try := range map[string]func(s *site){
+		"implied parents": func(s *site) {
+			entries := jsonItems(19, `{"path": "#`+strings.Repeat("/a", 510)+`", "mode": 493}`)
+			body := siteWithTrees(jsonItems(60, `"t#": [`+entries+`]`))
+			s.expectWithinMemory("POST", compareInAcme, body, 413, siteMemory)
+		},
+		"long name of a tree": func(s *site) {
+			body := siteWithTrees(`"` + strings.Repeat("t", 50_000) + `": [` + jsonItems(9000, `{"path": "#"}`) + `]`)
+			s.expectWithinMemory("POST", siteApply, body, 413, siteMemory)
+		},
+		"slashes in a path": func(s *site) {
+			body := siteWithTrees(`"t": [{"path": "a` + strings.Repeat("/", 16<<20) + `"}]`)
+			s.expectWithinMemory("POST", compareInAcme, body, 400, "shorten it to 1024")
+		},
+		"empty objects in an application": func(s *site) {
+			body := `{"name": "a", "files": [` + jsonItems(1_300_000, "{}") + `]}`
+			s.expectWithinMemory("POST", inAcme+"/applications/", body, 413, "more than 500000 values")
+		},
+		"empty objects in a site": func(s *site) {
+			body := siteDeclaring(jsonItems(1_000_000, "{}"))
+			s.expectWithinMemory("POST", compareInAcme, body, 413, "more than 1500000 values")
+		},
+		"many parameters": func(s *site) {
+			body := `{"name": "a", "parameters": [` + jsonItems(10_001, `{"name": "p#", "key": "p#"}`) + `]}`
+			s.expectWithinMemory("POST", inAcme+"/applications/", body, 413, "more than 10000 parameters")
+		},
+		"long key": func(s *site) {
+			s.expectWithinMemory("POST", compareInAcme, `{"`+strings.Repeat("k", 1<<20)+`": 1e999}`, 400, "65536 bytes")
+		},
+		"long paths in many applications": func(s *site) {
+			app := strings.Replace(applicationWithTree("a#", 2000, "x"), "/t", strings.Repeat("/ttttttttt", 400), 1)
+			s.expectWithinMemory("POST", siteApply, siteDeclaring(jsonItems(12, app), "x"), 413, siteMemory)
+		},
+		"masks below a long key": func(s *site) {
+			value := `{"` + strings.Repeat("k", 1000) + `": [` + jsonItems(300_000, `"********"`) + `]}`
+			object := `{"type": "environment", "name": "E", "document": {"settings": [{"key": "k", "value": ` + value + `}]}}`
+			s.expectWithinMemory("POST", compareInAcme, siteDeclaring(object), 413, siteMemory)
+		},
+		"one content in many diffs": func(s *site) {
+			content := strings.Repeat("<<<<<<<<<\n", 50_000)
+			body := siteDeclaring(applicationOfCopies("web", 500, content), content)
+			s.expectWithinMemory("POST", compareInAcme, body, 200, "more than 8 MiB")
+		},
+		"one content in many writes": func(s *site) {
+			content := strings.Repeat("&", 60_000)
+			body := siteDeclaring(applicationOfCopies("a", 1000, content), content)
+			s.expectWithinMemory("POST", siteApply, body, 413, siteMemory)
+		},
+		"one manifest in many trees": func(s *site) {
+			s.expectWithinMemory("POST", siteApply, siteDeclaring(applicationWithTree("a", 2000, "x"), "x"), 200, "")
+			body := `{"trees": [` + jsonItems(500, `{"name": "t#", "path": "/t"}`) + `]}`
+			s.expectWithinMemory("PUT", inAcme+"/applications/a", body, 413, "more than 50000 entries")
+		},
+		"long path of a tree": func(s *site) {
+			s.expectWithinMemory("POST", siteApply, siteDeclaring(applicationWithTree("a", 2000, "x"), "x"), 200, "")
+			body := `{"trees": [{"name": "t", "path": "/` + strings.Repeat("t", 500_000) + `"}]}`
+			s.expectWithinMemory("PUT", inAcme+"/applications/a", body, 413, "8 MiB")
+		},
+		"template in the path of a tree": func(s *site) {
+			s.expectWithinMemory("POST", siteApply, siteDeclaring(applicationWithTree("a", 2000, "x"), "x"), 200, "")
+			body := `{"trees": [{"name": "t", "path": "/${''?left_pad(500000, 't')}"}]}`
+			s.expectWithinMemory("PUT", inAcme+"/applications/a", body, 200, "")
+			s.expectWithinMemory("POST", web1+"/applications/?dry_run=true", `{"application": "a"}`, 200, "8 MiB")
+		},
+		"list in ansible.cfg": func(s *site) {
+			tree := filetree.Tree{
+				Entries:  []model.TreeEntry{{Path: "ansible.cfg", Mode: 0o644, Digest: "d"}},
+				Contents: map[string][]byte{"d": []byte("vault_identity_list=" + strings.Repeat(",", 8_000_000))},
+			}
+
+			archive, _ := tree.Pack()
+			body, _ := form("file", string(archive))
+			s.expectWithinMemory("POST", siteApply, siteDeclaring(applicationWithTree("a", 1, "x"), "x"), 200, "")
+			s.expectWithinMemory("POST", inAcme+"/applications/a/trees/t/content", body, 413, "more than 262144 bytes")
+		},
+		"empty lines in a dry run": func(s *site) {
+			s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""}})
+			body, _ := form("file", `${""?left_pad(7000000, "\n")}`)
+			s.expectWithinMemory("POST", inAcme+"/applications/web/files/site.conf/content?dry_run=true", body,
+				200, "more than 200000 lines")
+		},
+	} {
+		t.Run(name, func(t *testing.T) { try(newSite(t).seed()) })
+	}
+}
+
+func TestLargestRequestsStayWithinTheMemoryLimit(t *testing.T) {
+	testenv.RequireLong(t)
+	binary := func(i int) string { return fmt.Sprint(i, strings.Repeat("\xff", 7<<20)) }
+	for name, try := range map[string]func(s *site){
+		"10000 hosts": func(s *site) {
+			hosts := jsonItems(10_000, `{"type": "host", "name": "Dev/h#", "document": {"labels": {"a": "b"},
+				"settings": [`+jsonItems(5, `{"key": "k#", "value": "value"}`)+`]}}`)
+			body := siteDeclaring(`{"type": "environment", "name": "Dev"}, ` + hosts)
+			s.expectWithinMemory("POST", compareInAcme, body, 200, "h9999")
+		},
+		"50000 files": func(s *site) {
+			body := siteDeclaring(jsonItems(5, applicationWithTree("a#", 9990, "x")), "x")
+			s.expectWithinMemory("POST", siteApply, body, 200, "")
+			s.expectWithinMemory("POST", compareInAcme, body, 200, "")
+			s.expectWithinMemory("GET", inAcme+"/_export", "", 200, "")
+		},
+		"archive": func(s *site) {
+			body, _ := form("file", gzipped(t, strings.Repeat("\x00", 70<<20)))
+			s.expectWithinMemory("POST", siteApply, siteDeclaring(applicationWithTree("a", 1, "x"), "x"), 200, "")
+			s.expectWithinMemory("POST", inAcme+"/applications/a/trees/t/content", body, 413, "unpacks to more than")
+		},
+		"one content in many uploads": func(s *site) {
+			s.expectWithinMemory("POST", siteApply, siteDeclaring(applicationOfCopies("a", 36, binary(0)), binary(0)), 200, "")
+			s.expectWithinMemory("POST", compareInAcme, siteDeclaring(applicationOfCopies("a", 36, binary(0))), 200, "")
+		},
+		"one content in many files of a revision": func(s *site) {
+			s.expectWithinMemory("POST", siteApply, siteDeclaring(applicationOfCopies("a", 12, binary(0)), binary(0)), 200, "")
+			var revisions struct{ Items []struct{ Number int } }
+			_ = json.Unmarshal([]byte(s.raw("GET", inAcme+"/revisions/", "").body), &revisions)
+			path := fmt.Sprintf("%s/revisions/%d/diff", inAcme, revisions.Items[0].Number)
+			s.expectWithinMemory("GET", path, "", 200, "more than 64 MiB")
+		},
+		"one content in many trees": func(s *site) {
+			body := siteDeclaring(jsonItems(36, applicationWithTree("a#", 1, binary(0))), binary(0))
+			s.expectWithinMemory("POST", compareInAcme, body, 200, "")
+		},
+		"stored contents": func(s *site) {
+			var objects []string
+			for round := range 6 {
+				var contents []string
+				for i := 6 * round; i < 6*round+6; i++ {
+					contents = append(contents, binary(i))
+					objects = append(objects, applicationWithTree(fmt.Sprint("a", i), 1, binary(i)))
+				}
+
+				body := siteDeclaring(strings.Join(objects[6*round:], ","), contents...)
+				s.expectWithinMemory("POST", siteApply, strings.Replace(body, `"s"`, fmt.Sprintf(`"s%d"`, round), 1), 200, "")
+				if round == 0 {
+					s.expectWithinMemory("GET", inAcme+"/_export", "", 200, "")
+				}
+			}
+
+			s.expectWithinMemory("POST", compareInAcme, siteDeclaring(strings.Join(objects[:21], ",")), 200, "")
+			s.expectWithinMemory("POST", compareInAcme, siteDeclaring(strings.Join(objects, ",")), 413, siteMemory)
+			s.expectWithinMemory("GET", inAcme+"/_export", "", 413, "more than 64 MiB")
+		},
+		"stored documents": func(s *site) {
+			settings := `[{"key": "k", "value": [` + jsonItems(8000, `{"":0}`) + `]}]`
+			for i := range 120 {
+				body := fmt.Sprintf(`{"name": "E%d", "settings": %s}`, i, settings)
+				if a := s.serveDirectly(exchange{"POST", inAcme + "/environments/", body, 0, ""}); a.Code != 201 {
+					s.t.Fatalf("%d %s", a.Code, a.Body)
+				}
+			}
+
+			s.expectWithinMemory("POST", compareInAcme, siteWithTrees(""), 413, siteMemory)
+			s.expectWithinMemory("GET", inAcme+"/_export", "", 200, "E119")
+		},
+	} {
+		t.Run(name, func(t *testing.T) { try(newSite(t).seed()) })
+	}
+}
