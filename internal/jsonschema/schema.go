@@ -83,8 +83,7 @@ func (noLoader) Load(string) (any, error) {
 	return nil, errors.New("external schemas are not supported")
 }
 
-// decode decodes JSON with numbers as written. It refuses numbers beyond the range of a float64, which could take any
-// amount of memory.
+// decode decodes JSON with numbers as written. It refuses numbers that the library cannot handle.
 func decode(raw json.RawMessage) (any, error) {
 	v, err := jsonschema.UnmarshalJSON(bytes.NewReader(raw))
 	if err != nil {
@@ -94,12 +93,30 @@ func decode(raw json.RawMessage) (any, error) {
 	return v, checkNumbers(v)
 }
 
-// checkNumbers returns an error if v contains a number outside the range of a float64.
+// maxDigits limits both the length and the exponent of a number. The library computes with exact fractions, so it
+// writes out every digit, and it panics if there are too many.
+const maxDigits = 400
+
+var errOutOfRange = fmt.Errorf(
+	"a number in it is out of range: use at most %d digits, and an exponent from -%[1]d to 308", maxDigits)
+
+// exponentOf returns the absolute value of a number's exponent, up to 32768.
+func exponentOf(number json.Number) int {
+	at := strings.IndexAny(number.String(), "eE")
+	if at < 0 {
+		return 0
+	}
+
+	exponent, _ := strconv.ParseInt(number.String()[at+1:], 10, 16) // on overflow, this is the nearest int16
+	return int(max(exponent, -exponent))
+}
+
+// checkNumbers returns errOutOfRange if v contains a number that overflows a float64 or exceeds maxDigits.
 func checkNumbers(v any) error {
 	switch v := v.(type) {
 	case json.Number:
-		if _, err := strconv.ParseFloat(v.String(), 64); err != nil {
-			return errors.New("a number in it is out of range")
+		if _, err := v.Float64(); err != nil || len(v) > maxDigits || exponentOf(v) > maxDigits {
+			return errOutOfRange
 		}
 	case []any:
 		for _, e := range v {
@@ -270,8 +287,14 @@ func (s *Schema) check(value json.RawMessage, mask Mask) error {
 	}
 
 	// Accept 8080 for "8080" and vice versa, because they look the same on a command line.
-	if s.matchesConverted(v) {
-		return nil
+	if converted := s.convert(v); converted != nil {
+		if err := checkNumbers(converted); err != nil {
+			return err
+		}
+
+		if s.compiled.Validate(converted) == nil {
+			return nil
+		}
 	}
 
 	var invalid *jsonschema.ValidationError
@@ -294,23 +317,25 @@ func (s *Schema) check(value json.RawMessage, mask Mask) error {
 	return errors.New(explain(violation))
 }
 
-// matchesConverted reports whether v is valid after converting a string to the JSON value that it spells, or a number
-// or boolean to a string.
-func (s *Schema) matchesConverted(v any) bool {
+// convert returns the number or boolean that a string spells, or a number or boolean as a string. It returns nil if
+// there is no such value, or if the schema does not ask for its type.
+func (s *Schema) convert(v any) any {
 	wants := func(types ...string) bool {
 		return slices.ContainsFunc(s.types, func(t string) bool { return slices.Contains(types, t) })
 	}
 	switch v := v.(type) {
 	case string:
-		typed, err := decode(json.RawMessage(strings.TrimSpace(v)))
-		return err == nil && typed != nil && wants("integer", "number", "boolean") && s.compiled.Validate(typed) == nil
-	case json.Number:
-		return wants("string") && s.compiled.Validate(v.String()) == nil
-	case bool:
-		return wants("string") && s.compiled.Validate(strconv.FormatBool(v)) == nil
+		if wants("integer", "number", "boolean") && !strings.ContainsAny(v, `[{"`) {
+			typed, _ := jsonschema.UnmarshalJSON(strings.NewReader(strings.TrimSpace(v))) // nil unless it is JSON
+			return typed
+		}
+	case json.Number, bool:
+		if wants("string") {
+			return fmt.Sprint(v)
+		}
 	}
 
-	return false
+	return nil
 }
 
 // leaf returns the first error without causes.

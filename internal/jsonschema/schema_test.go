@@ -20,7 +20,7 @@ func TestCheck(t *testing.T) {
 		{`{"type": "integer"}`, `"8080"`, ""}, // as the published client types it
 		{`{"type": "integer"}`, `"eighty"`, "it is a string, and an integer is required"},
 		{`{"type": "integer"}`, `null`, ""},
-		{`{"type": "integer"}`, `1e400`, "a number in it is out of range"},
+		{`{"type": "integer"}`, `1e400`, errOutOfRange.Error()},
 		{`{"type": "boolean"}`, `"true"`, ""},
 		{`{"type": "boolean"}`, `"yes"`, "it is a string, and a boolean is required"},
 		{`{"type": "string"}`, `8080`, ""}, // as a command line types it
@@ -51,6 +51,26 @@ func TestCheck(t *testing.T) {
 
 		if got != c.want || strings.Contains(got, "s3cret") {
 			t.Errorf("%s of %s: %q, want %q", c.value, c.schema, got, c.want)
+		}
+	}
+}
+
+func TestExtremeNumbersAreRefusedAlsoAsStrings(t *testing.T) {
+	s, err := Compile(json.RawMessage(`{"type": "number", "minimum": 0}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for number, isValid := range map[string]bool{
+		"5e-324": true, "1.7E+308": true, "0.0": true,
+		"1e-9999999": false, "1E-999999": false, "0e99999999999999999999": false, "1e309": false,
+		"0." + strings.Repeat("1", 1000): false,
+	} {
+		for _, value := range []string{number, `"` + number + `"`} {
+			err := new(Checker).Check(s, json.RawMessage(value))
+			if (err == nil) != isValid || (err != nil && !strings.Contains(err.Error(), "out of range")) {
+				t.Errorf("%.30s: %v", value, err)
+			}
 		}
 	}
 }
