@@ -404,6 +404,7 @@ func listPackages(c *call, r state.Reader, at scope) (any, error) {
 	state.Admit(r, at.org.ID)
 	var items []spec.InstalledPackage
 	for _, h := range selected.Hosts {
+		state.Admit(r, at.org.ID)
 		matching := packagesOf(c, r, h.Row.ID, pattern)
 		if len(matching) == 0 {
 			continue

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"slices"
 	"strings"
 
@@ -37,11 +38,11 @@ func checkPublicTexts(c *call, tx *state.Tx, at scope) error {
 		return nil
 	}
 
-	state.Admit(tx, at.org.ID)
+	ctx := state.Admit(tx, at.org.ID)
 	r := tx.Untracked()
 	secrets, _ := lookup.SecretSettings(r, at.org.ID)
 	for _, secret := range at.knownSecrets(r, secrets) {
-		if place := placeOfSecret(texts, secret.values); place != "" {
+		if place := placeOfSecret(ctx, texts, secret.values); place != "" {
 			return model.Errorf(model.Invalid, "%s contains the value of the secret %q, which every reader would see: "+
 				"let an application write the secret to a file, and read that file in the command", place, secret.key)
 		}
@@ -99,9 +100,10 @@ func (at scope) maskKnownSecrets(r state.Reader, texts []string) []string {
 	return masked
 }
 
-// placeOfSecret returns where one of the values occurs in texts, or "".
-func placeOfSecret(texts []publicText, values []string) string {
+// placeOfSecret returns where one of the values occurs in texts, or "". ctx must come from state.Admit.
+func placeOfSecret(ctx context.Context, texts []publicText, values []string) string {
 	for _, value := range values {
+		state.StopIfDone(ctx)
 		contains := func(text publicText) bool { return strings.Contains(text.text, value) }
 		if i := slices.IndexFunc(texts, contains); i >= 0 {
 			return texts[i].place

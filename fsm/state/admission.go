@@ -29,6 +29,7 @@ func (tx *Tx) SetAdmission(a Admission) { tx.base = tx.base.WithAdmission(a) }
 // back into the Admission's error. Every reader that the API creates has an Admission. The leader's duties never wait.
 //
 // A long computation should call Admit again between its steps, because the Admission may want its CPU slot back.
+// Admit also abandons the computation if the context has ended.
 func Admit(r Reader, orgID string) context.Context {
 	a := r.admitted()
 	if a == nil {
@@ -40,6 +41,7 @@ func Admit(r Reader, orgID string) context.Context {
 		panic(admissionError{err})
 	}
 
+	StopIfDone(ctx)
 	return ctx
 }
 
