@@ -132,7 +132,7 @@ func (d *Description) compile() (err error) {
 
 	delete(d.Schema, "$schema")
 	delete(d.Schema, "$id")
-	if d.compiled, err = jsonschema.Compile(encode(d.Schema)); err != nil {
+	if d.compiled, err = new(jsonschema.Checker).Compile(encode(d.Schema)); err != nil {
 		return err
 	}
 
@@ -148,7 +148,8 @@ func (d *Description) compile() (err error) {
 		}
 
 		// Wrapping the schema in allOf makes it strict: a string that contains a number is not accepted as a number.
-		p.compiled, err = jsonschema.Compile(fmt.Appendf(nil, `{"secret":%t,"allOf":[%s]}`, p.Secret, properties[name]))
+		strict := fmt.Appendf(nil, `{"secret":%t,"allOf":[%s]}`, p.Secret, properties[name])
+		p.compiled, err = new(jsonschema.Checker).Compile(strict)
 		if err != nil {
 			return err
 		}

@@ -57,7 +57,7 @@ func (d *description) addSettings(settings []Setting, stdin io.Reader) error {
 				p.Name, p.Key)
 		}
 
-		s, err := jsonschema.Compile(p.Schema)
+		s, err := checker.Compile(p.Schema)
 		if err != nil {
 			return fmt.Errorf("parameter %q: %w", p.Name, err)
 		}

@@ -185,7 +185,8 @@ func parseDescription(out []byte) (about description, err error) {
 // the JSON type of the parameter's schema, because users may set numbers and booleans as strings, and strings as
 // numbers. A value that violates the schema is a final error.
 func (p parameter) value(settings map[string]json.RawMessage) (json.RawMessage, error) {
-	schema, err := jsonschema.Compile(p.Schema)
+	var checker jsonschema.Checker
+	schema, err := checker.Compile(p.Schema)
 	if err != nil {
 		return nil, drivers.Invalid(p.Key, "%v", err)
 	}
@@ -196,7 +197,7 @@ func (p parameter) value(settings map[string]json.RawMessage) (json.RawMessage, 
 
 	value := settings[p.Key]
 	text := drivers.Text(settings, p.Key)
-	if err := new(jsonschema.Checker).Check(schema, value); err != nil {
+	if err := checker.Check(schema, value); err != nil {
 		return nil, drivers.Invalid(p.Key, "%v", err)
 	}
 

@@ -3,40 +3,65 @@ package jsonschema
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
-
 	"strings"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
 
 	"github.com/muster-hq/muster/internal/pattern"
 )
 
-// maxSize is the largest size of a schema, as sizeOf counts it.
-const maxSize = 5000
+// Limits of one schema.
+const (
+	maxSize   = 5000      // as measure counts it
+	maxLength = 256 << 10 // bytes of JSON
+)
 
-var errTooLarge = errors.New("it is too large: use fewer rules, and shorter repetitions in patterns")
+var errTooLarge = fmt.Errorf("it is too large: use at most about %d objects and %d KiB, "+
+	"and shorter repetitions in patterns", maxSize/10, maxLength>>10)
 
-// sizeOf estimates the cost of a decoded schema. An object counts as 10, any other JSON value as 1, and a regular
-// expression as its pattern.Cost. The result is exact only up to limit, beyond which patterns are no longer parsed.
-func sizeOf(v any, limit int) int {
-	size := 1
-	switch v := v.(type) {
+// The prices of compiling a schema.
+const (
+	stepsPerSize        = 300
+	bytesPerSize        = 160
+	bytesPerInstruction = 350 // of a pattern, in addition to its size
+)
+
+// measure adds a decoded part of the schema to its size, and records the cost of its patterns. An object counts as 10,
+// a boolean as 5 because it may be a schema, any other JSON value as 1, and a regular expression as its pattern.Cost.
+// The result is exact only up to maxSize, beyond which patterns are no longer parsed.
+func (s *Schema) measure(part any, pathLength int) {
+	// The library stores several escaped copies of the path to each subschema.
+	const pathBytesPerSize = 64
+	s.size += pathLength / pathBytesPerSize
+
+	switch part := part.(type) {
 	case []any:
-		for _, item := range v {
-			size += sizeOf(item, limit-size)
+		s.size++
+		for _, item := range part {
+			s.measure(item, pathLength+1)
 		}
 	case map[string]any:
-		size = 10
-		for keyword, value := range v {
-			size += sizeOf(value, limit-size)
+		s.size += 10
+		for keyword, value := range part {
+			s.measure(value, pathLength+1+len(keyword))
 			for _, text := range patternsOf(keyword, value) {
-				size += patternSize(text, limit-size)
+				s.patterns[text] = patternSize(text, maxSize-s.size)
+				s.size += s.patterns[text]
+				s.memory += bytesPerInstruction * s.patterns[text]
 			}
 		}
+	case bool:
+		s.size += 5
+	default:
+		s.size++
 	}
-
-	return size
 }
+
+// Memory estimates how many bytes the compiled schema takes.
+func (s *Schema) Memory() int { return s.memory }
 
 // patternsOf returns the regular expressions that a schema keyword defines, if any.
 func patternsOf(keyword string, value any) []string {
@@ -64,16 +89,66 @@ func patternSize(text string, limit int) int {
 	return cost
 }
 
-// Checker checks the values of one request. It bounds what all checks take together, since a check cannot be
-// interrupted. The zero value is ready for use.
-type Checker struct{ work int }
+// Checker compiles the schemas and checks the values of one request, and bounds what they take together. The zero value
+// is ready for use. It is not safe for concurrent use.
+type Checker struct {
+	// BeforeWork, if set, is called with the steps that the Checker is about to take. An error prevents the work.
+	BeforeWork func(steps int) error
 
-// maxWork limits the work of a Checker, where each check costs the schema's size times the value's length. The most
-// expensive checks within this limit take a few seconds.
-const maxWork = 1 << 26
+	steps       int
+	cache       map[string]*Schema // by their JSON, because the settings of many hosts have the same schemas
+	cachedBytes int
+}
 
-// compileWork is the cost of compiling a schema, expressed as the length of a value that takes as long to check.
-const compileWork = 20
+// Limits of a Checker.
+const (
+	maxSteps       = 1 << 29
+	maxCachedBytes = 16 << 20
+)
+
+// ErrExhausted is the error of a Checker that has reached its limit.
+var ErrExhausted = fmt.Errorf("the schemas of this request would take too long, more than %d steps together: "+
+	"simplify them, or send fewer values in one request", maxSteps)
+
+// Steps returns how much work the Checker has counted. A step takes up to about 40 nanoseconds.
+func (c *Checker) Steps() int { return c.steps }
+
+// spend counts work that is about to start, and returns an error if it must not.
+func (c *Checker) spend(cost estimate) error {
+	// Refused work counts too, because estimating it was not free.
+	c.steps += min(cost.steps, maxCheckSteps)
+	if c.steps > maxSteps {
+		return ErrExhausted
+	}
+
+	if err := cost.err(); err != nil || c.BeforeWork == nil {
+		return err
+	}
+
+	return c.BeforeWork(cost.steps)
+}
+
+// Compile compiles a schema. Empty input, null, and an object without rules accept every value. Compile fails if the
+// schema is invalid, is too large, or uses references, or if the Checker has reached its limit.
+func (c *Checker) Compile(raw json.RawMessage) (*Schema, error) {
+	if s, ok := c.cache[string(raw)]; ok {
+		return s, c.spend(estimate{steps: len(raw) / bytesPerStep})
+	}
+
+	s, err := c.compile(raw)
+	if err != nil {
+		return nil, err
+	}
+
+	if c.cache == nil || c.cachedBytes > maxCachedBytes {
+		c.cache = map[string]*Schema{}
+		c.cachedBytes = 0
+	}
+
+	c.cache[string(raw)] = s
+	c.cachedBytes += s.memory
+	return s, nil
+}
 
 // Check validates a value against a schema. The error says where and why the value is invalid, without quoting it. A
 // null value counts as unset and is always accepted. Numbers and booleans are accepted as strings and vice versa,
@@ -95,10 +170,26 @@ func (m Mask) hides(text string) bool {
 // CheckMasked is like Check for a value that contains placeholders. It ignores errors that may depend on the hidden
 // content.
 func (c *Checker) CheckMasked(s *Schema, value json.RawMessage, mask Mask) error {
-	c.work += s.size * (len(value) + compileWork)
-	if c.work > maxWork {
-		return errors.New("checking it would take too long: simplify the schema, or send fewer or smaller values at once")
+	return s.check(c, value, mask)
+}
+
+// validate applies a schema to a decoded value, unless that could exceed a limit. It returns the violations, or nil if
+// the value is valid.
+func (c *Checker) validate(s *Schema, value any) (*jsonschema.ValidationError, error) {
+	if err := checkNumbers(value); err != nil {
+		return nil, err
 	}
 
-	return s.check(value, mask)
+	cost := estimate{patterns: s.patterns}
+	cost.addSchema(s.rules, value, 0)
+	if err := c.spend(cost); err != nil {
+		return nil, err
+	}
+
+	err := s.compiled.Validate(value)
+	if invalid, ok := errors.AsType[*jsonschema.ValidationError](err); ok || err == nil {
+		return invalid, nil
+	}
+
+	return nil, errors.New("it does not match its schema")
 }

@@ -1,6 +1,6 @@
 // Package jsonschema validates parameters and settings against JSON Schema. It supports draft 2020-12, with the
 // additions in section 3.2 of the API contract. Schemas come from users, so the cost of validation is bounded:
-// references are rejected, patterns use RE2, and a large schema can only check short values.
+// references are rejected, patterns use RE2, and a Checker estimates all work before it starts.
 package jsonschema
 
 import (
@@ -23,21 +23,32 @@ type Schema struct {
 	compiled *jsonschema.Schema
 	types    []string
 	secret   bool // its enum values must not appear in errors
-	size     int  // as sizeOf counts it
+
+	rules    map[string]any // the normalized schema
+	patterns map[string]int // the cost of each regular expression
+	size     int            // as measure counts it
+	memory   int            // bytes
 }
 
 // location names the schema within the library. Errors never show it.
 const location = "urn:muster:schema"
 
-// Compile compiles a schema. Empty input, null, and an object without rules accept every value. Compile fails if the
-// schema is invalid, exceeds maxSize, or uses references.
-func Compile(raw json.RawMessage) (*Schema, error) {
+// compile implements Compile, without the cache.
+func (c *Checker) compile(raw json.RawMessage) (*Schema, error) {
 	if len(bytes.TrimSpace(raw)) == 0 || string(bytes.TrimSpace(raw)) == "null" {
 		return &Schema{}, nil
 	}
 
-	doc, err := decode(raw)
+	if len(raw) > maxLength {
+		return nil, errTooLarge
+	}
+
+	doc, err := c.decode(raw)
 	if err != nil {
+		return nil, err
+	}
+
+	if err := checkNumbers(doc); err != nil {
 		return nil, err
 	}
 
@@ -46,30 +57,41 @@ func Compile(raw json.RawMessage) (*Schema, error) {
 		return nil, errors.New("a schema is a JSON object")
 	}
 
-	size := sizeOf(object, maxSize)
-	if size > maxSize {
+	s := &Schema{
+		types:    typesOf(object["type"]),
+		secret:   object["secret"] == true || object["password"] == true,
+		rules:    object,
+		patterns: map[string]int{},
+	}
+
+	s.measure(object, 0)
+	if s.size > maxSize {
 		return nil, errTooLarge
+	}
+
+	s.memory += 2*len(raw) + bytesPerSize*s.size
+	if err := c.spend(estimate{steps: stepsPerSize * s.size}); err != nil {
+		return nil, err
 	}
 
 	if err := normalize(object, "schema"); err != nil {
 		return nil, KeywordError{err}
 	}
 
-	c := jsonschema.NewCompiler()
+	compiler := jsonschema.NewCompiler()
 
 	// Schemas come from users, so the compiler must never load a file or URL.
-	c.UseLoader(noLoader{})
-	if err := c.AddResource(location, object); err != nil {
+	compiler.UseLoader(noLoader{})
+	if err := compiler.AddResource(location, object); err != nil {
 		return nil, errors.New("it cannot be read as a JSON Schema")
 	}
 
-	compiled, err := c.Compile(location)
+	s.compiled, err = compiler.Compile(location)
 	if err != nil {
 		return nil, errors.New(compileError(err))
 	}
 
-	secret := object["secret"] == true || object["password"] == true
-	return &Schema{compiled: compiled, types: typesOf(object["type"]), secret: secret, size: size}, nil
+	return s, nil
 }
 
 // KeywordError is an error about one keyword. Its message starts with the place, such as "schema.properties.port".
@@ -83,14 +105,18 @@ func (noLoader) Load(string) (any, error) {
 	return nil, errors.New("external schemas are not supported")
 }
 
-// decode decodes JSON with numbers as written. It refuses numbers that the library cannot handle.
-func decode(raw json.RawMessage) (any, error) {
+// decode decodes JSON with numbers as written.
+func (c *Checker) decode(raw json.RawMessage) (any, error) {
+	if err := c.spend(decodingCost(raw)); err != nil {
+		return nil, err
+	}
+
 	v, err := jsonschema.UnmarshalJSON(bytes.NewReader(raw))
 	if err != nil {
 		return nil, errors.New("it is not JSON")
 	}
 
-	return v, checkNumbers(v)
+	return v, nil
 }
 
 // maxDigits limits both the length and the exponent of a number. The library computes with exact fractions, so it
@@ -222,7 +248,7 @@ func subschemas(keyword string, value any, path string) []subschema {
 	switch keyword {
 	case "enum", "const", "default", "examples", "required", "type":
 		// These keywords hold data, even if it looks like a schema.
-	case "properties", "patternProperties", "$defs", "definitions", "dependentSchemas":
+	case "properties", "patternProperties", "$defs", "definitions", "dependentSchemas", "dependencies":
 		members, _ := value.(map[string]any)
 		for name, member := range members {
 			addIfObject(member, path+"."+name)
@@ -269,37 +295,28 @@ func typesOf(v any) []string {
 	return nil
 }
 
-// check validates a value without enforcing a work limit. It reports one violation, skipping violations that may be due
+// check validates a value within the limits of c. It reports one violation, skipping violations that may be due
 // to a masked string. The error never quotes the value, nor the allowed values of a secret.
-func (s *Schema) check(value json.RawMessage, mask Mask) error {
+func (s *Schema) check(c *Checker, value json.RawMessage, mask Mask) error {
 	if s.compiled == nil || len(value) == 0 || string(value) == "null" {
 		return nil
 	}
 
-	v, err := decode(value)
+	v, err := c.decode(value)
 	if err != nil {
 		return err
 	}
 
-	err = s.compiled.Validate(v)
-	if err == nil {
-		return nil
+	invalid, err := c.validate(s, v)
+	if invalid == nil {
+		return err
 	}
 
 	// Accept 8080 for "8080" and vice versa, because they look the same on a command line.
 	if converted := s.convert(v); converted != nil {
-		if err := checkNumbers(converted); err != nil {
+		if stillInvalid, err := c.validate(s, converted); stillInvalid == nil {
 			return err
 		}
-
-		if s.compiled.Validate(converted) == nil {
-			return nil
-		}
-	}
-
-	var invalid *jsonschema.ValidationError
-	if !errors.As(err, &invalid) {
-		return errors.New("it does not match its schema")
 	}
 
 	violation := leaf(invalid)

@@ -38,14 +38,14 @@ func TestCheck(t *testing.T) {
 		{user, `[{"name": 3}]`, "at /0/name: it is a number, and a string is required"}, // within a list types are exact
 		{user, `"s3cret"`, "it is a string, and a list is required"},
 	} {
-		s, err := Compile(json.RawMessage(c.schema))
+		s, err := new(Checker).Compile(json.RawMessage(c.schema))
 		if err != nil {
 			t.Errorf("%s: %v", c.schema, err)
 			continue
 		}
 
 		got := ""
-		if err := s.check(json.RawMessage(c.value), Mask{}); err != nil {
+		if err := s.check(new(Checker), json.RawMessage(c.value), Mask{}); err != nil {
 			got = err.Error()
 		}
 
@@ -56,7 +56,7 @@ func TestCheck(t *testing.T) {
 }
 
 func TestExtremeNumbersAreRefusedAlsoAsStrings(t *testing.T) {
-	s, err := Compile(json.RawMessage(`{"type": "number", "minimum": 0}`))
+	s, err := new(Checker).Compile(json.RawMessage(`{"type": "number", "minimum": 0}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +89,8 @@ func TestCompileRefuses(t *testing.T) {
 		`{"maximum": 1e999}`:              "a number in it is out of range",
 		`{"$schema": "http://x.example"}`: "$schema is not supported",
 	} {
-		if _, err := Compile(json.RawMessage(schema)); err == nil || !strings.Contains(err.Error(), want) {
+		_, err := new(Checker).Compile(json.RawMessage(schema))
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", schema, err, want)
 		}
 	}
@@ -101,7 +102,7 @@ func FuzzCheck(f *testing.F) {
 		[]byte(`{"a": "y"}`))
 	f.Add([]byte(`{"items": [1], "uniqueItems": true}`), []byte(`[1, 1]`))
 	f.Fuzz(func(t *testing.T, schema, value []byte) {
-		s, err := Compile(schema)
+		s, err := new(Checker).Compile(schema)
 		if err != nil {
 			if err.Error() == "" {
 				t.Error("a refusal without a message")
@@ -110,7 +111,7 @@ func FuzzCheck(f *testing.F) {
 			return
 		}
 
-		if err := s.check(value, Mask{}); err != nil && err.Error() == "" {
+		if err := s.check(new(Checker), value, Mask{}); err != nil && err.Error() == "" {
 			t.Error("a refusal without a message")
 		}
 	})

@@ -12,7 +12,6 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
 // The functions in this file apply to applications, platforms and distributions. ofID is the id of one of them.
@@ -242,7 +241,7 @@ func CreateParameter(tx *state.Tx, orgID, ofID string, doc model.Parameter) (mod
 		return model.Parameter{}, model.NameTaken("parameter", doc.Name)
 	}
 
-	if err := CheckParameter(object, &doc, &jsonschema.Checker{}); err != nil {
+	if err := CheckParameter(object, &doc, schemaChecker(tx, object.Base().OrgID)); err != nil {
 		return model.Parameter{}, err
 	}
 
@@ -296,7 +295,7 @@ func UpdateParameter(tx *state.Tx, orgID, ofID, name string, patch []byte) (mode
 		object.State().Parameters[doc.Name] = object.State().Parameters[name]
 	}
 
-	if err := CheckParameter(object, &doc, &jsonschema.Checker{}); err != nil {
+	if err := CheckParameter(object, &doc, schemaChecker(tx, object.Base().OrgID)); err != nil {
 		return model.Parameter{}, err
 	}
 

@@ -6,7 +6,6 @@ import (
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
 // storeInlineContents moves inline file content out of an application's document, and stores it like uploaded content.
@@ -100,7 +99,7 @@ func renumberFiles(a *model.ApplicationRow, files []model.File) {
 // prepareParameters is like prepareFiles for the parameters, and also restores masked defaults. isSent is false if doc
 // has the stored parameters, because the request has omitted them.
 func prepareParameters(tx *state.Tx, a *model.ApplicationRow, doc *model.Application, isSent bool) error {
-	var checker jsonschema.Checker
+	checker := schemaChecker(tx, a.OrgID)
 	for i := range doc.Parameters {
 		p := &doc.Parameters[i]
 		p.Version = 1
@@ -117,7 +116,7 @@ func prepareParameters(tx *state.Tx, a *model.ApplicationRow, doc *model.Applica
 			}
 		}
 
-		if err := CheckParameter(&model.ApplicationRow{Document: *doc}, p, &checker); err != nil {
+		if err := CheckParameter(&model.ApplicationRow{Document: *doc}, p, checker); err != nil {
 			return model.InField(model.ItemPath("parameters", i), err)
 		}
 	}

@@ -40,7 +40,7 @@ type settingWriter struct {
 	owner     model.Owner
 	chain     resolve.Chain
 	templated func() []model.TemplatedRow // loaded when the first value is checked
-	checker   jsonschema.Checker
+	checker   *jsonschema.Checker
 	above     map[string][]string // sorted setting keys of the owners above, by their ids; nil: look up single settings
 }
 
@@ -53,6 +53,7 @@ func newSettingWriter(r state.Reader, o model.Owner) settingWriter {
 	return settingWriter{
 		owner:     o,
 		chain:     resolve.ChainOf(r, o),
+		checker:   schemaChecker(r, o.OrgID),
 		templated: sync.OnceValue(func() []model.TemplatedRow { return lookup.TemplatedFor(r, o) }),
 	}
 }

@@ -98,7 +98,7 @@ func checkNew(tx *state.Tx, k model.TemplatedRow) error {
 		return err
 	}
 
-	if err := checkParameters(k); err != nil {
+	if err := checkParameters(tx, k); err != nil {
 		return err
 	}
 

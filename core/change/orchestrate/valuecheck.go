@@ -12,6 +12,27 @@ import (
 	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
+// freeSchemaSteps is how much work the schemas of a request may take before it needs admission.
+const freeSchemaSteps = 1 << 22
+
+// schemaChecker returns the checker that all settings and parameters in r's transaction share, so that its limit
+// applies to the whole request.
+func schemaChecker(r state.Reader, orgID string) *jsonschema.Checker {
+	type key struct{ orgID string }
+	return state.Cached(r, key{orgID}, func() *jsonschema.Checker {
+		checker := &jsonschema.Checker{}
+		checker.BeforeWork = func(int) error {
+			if checker.Steps() > freeSchemaSteps {
+				state.Admit(r, orgID)
+			}
+
+			return nil
+		}
+
+		return checker
+	})
+}
+
 // CheckSettingValue validates a setting's value as storing it at an owner would. It can fail with an Invalid error.
 func CheckSettingValue(r state.Reader, owner model.Owner, doc *model.Setting) error {
 	writer := newSettingWriter(r, owner)
@@ -27,7 +48,7 @@ func CheckSettingValue(r state.Reader, owner model.Owner, doc *model.Setting) er
 // skipValue is set, it checks only that the schema is valid: see fillValue. Errors never contain the value. It can fail
 // with an Invalid error.
 func (p *settingWriter) checkValue(r state.Reader, doc *model.Setting, skipValue bool) error {
-	schema, err := jsonschema.Compile(doc.Schema)
+	schema, err := p.checker.Compile(doc.Schema)
 	if err != nil {
 		return model.Errorf(model.Invalid, "setting %q: %s", doc.Key, schemaError(err))
 	}
@@ -60,7 +81,11 @@ func (p *settingWriter) checkAgainstParameters(r state.Reader, doc *model.Settin
 			continue
 		}
 
-		schema, err := jsonschema.Compile(param.Schema)
+		schema, err := p.checker.Compile(param.Schema)
+		if errors.Is(err, jsonschema.ErrExhausted) {
+			return model.Errorf(model.Invalid, "setting %q: %v", doc.Key, err)
+		}
+
 		if err != nil {
 			return nil //nolint:nilerr // a parameter with an invalid schema accepts every value
 		}
@@ -104,7 +129,7 @@ func hostUses(r state.Reader, host model.Owner, id string) bool {
 // be generated. It also requires a default for one of the drivers' secret keys to be marked as secret. of is the object
 // that the parameter belongs to. It can fail with an Invalid error.
 func CheckParameter(of model.TemplatedRow, param *model.Parameter, checker *jsonschema.Checker) error {
-	schema, err := jsonschema.Compile(param.Schema)
+	schema, err := checker.Compile(param.Schema)
 	if err != nil {
 		return model.Errorf(model.Invalid, "parameter %q: %s", param.Name, schemaError(err))
 	}
@@ -140,11 +165,11 @@ func CheckParameter(of model.TemplatedRow, param *model.Parameter, checker *json
 }
 
 // checkParameters checks all parameters of a new object.
-func checkParameters(k model.TemplatedRow) error {
-	var c jsonschema.Checker
+func checkParameters(r state.Reader, k model.TemplatedRow) error {
+	checker := schemaChecker(r, k.Base().OrgID)
 	list := *k.ParameterList()
 	for i := range list {
-		if err := CheckParameter(k, &list[i], &c); err != nil {
+		if err := CheckParameter(k, &list[i], checker); err != nil {
 			return model.InField(model.ItemPath("parameters", i), err)
 		}
 	}

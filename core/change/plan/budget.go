@@ -7,14 +7,22 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freemarker"
+	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
 // newBudget waits until the organization may start expensive work on r, and returns a budget that ends with the request
 // or background task that r belongs to. It is the only source of budgets in the rules.
 func newBudget(r state.Reader, orgID string) *freemarker.Budget {
-	installation := state.Admit(r, orgID)
-	state.StopIfDone(installation)
-	return freemarker.NewBudget(installation)
+	return freemarker.NewBudget(state.Admit(r, orgID))
+}
+
+// newChecker returns a schema checker whose work counts toward a budget.
+func newChecker(budget *freemarker.Budget) *jsonschema.Checker {
+	return &jsonschema.Checker{BeforeWork: func(steps int) error {
+		err := budget.Spend(freemarker.Cost{Steps: steps / schemaStepsPerStep})
+		stopIfCanceled(budget)
+		return err
+	}}
 }
 
 // stopIfCanceled abandons the transaction or read if the budget's context has ended. Call it after using a budget,
@@ -28,6 +36,8 @@ const (
 	bytesPerStep     = 64   // producing a string that is not kept
 	stepsPerPassword = 5000 // hashing 64 bytes of a password
 	bytesPerResource = 1024 // keeping an expanded resource, apart from its strings
+
+	schemaStepsPerStep = 16 // compiling a schema or checking a value
 )
 
 // parsed is the result of parsing a template, or a file that turned out not to be one.

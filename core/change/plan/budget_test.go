@@ -154,6 +154,44 @@ func TestCanceledRequestStopsRenderingAndStoresNoFailure(t *testing.T) {
 	}
 }
 
+func TestNumbersWithHugeExponentsFailInTemplates(t *testing.T) {
+	w := newAdapting(t)
+	for _, template := range []string{
+		"${'1e-9999999'?number}", "${'1e9999999'?number}", "${'0e99999999999999999999'?number}",
+		"${'[1e-9999999]'?eval_json[0] + 1}",
+	} {
+		err := w.preview(w.DB.Local(), repeatedFile("x", 1, template))
+		w.ExpectError(err, model.Invalid, "line 1")
+	}
+}
+
+func TestCanceledRequestIsNotAdmittedAgain(t *testing.T) {
+	w := newAdapting(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	err := w.Try(func(tx *state.Tx) error {
+		tx.SetAdmission(func(string) (context.Context, error) { return ctx, nil })
+		state.Admit(tx, w.Org)
+		return nil
+	})
+	if !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestSchemaChecksCountTowardTheTemplateBudget(t *testing.T) {
+	var parameters []string
+	for i := range 5 {
+		parameters = append(parameters,
+			fmt.Sprintf(`{"key": "p%d", "value": "${''?left_pad(40000)}", "schema": {"pattern": "^ {1,500}"}}`, i))
+	}
+
+	w := newAdapting(t)
+	err := w.preview(w.DB.Local(), `{"format": 2, "name": "x", "parameters": [`+strings.Join(parameters, ",")+`]}`)
+	w.ExpectError(err, model.Invalid, "5000000 steps together")
+}
+
 func TestApplicationsOfAHostShareALimit(t *testing.T) {
 	var docs []string
 	for i := range 4 {

@@ -28,6 +28,7 @@ type compiled struct {
 	fields    freemarker.Uses               // variables that the fields alone read, which decide what is declared
 	defaults  map[string]freemarker.Uses    // variables that each default that is a template reads, by key
 	schemas   map[string]*jsonschema.Schema // by key
+	schemaErr error                         // why schemas is incomplete
 	usage     *usage                        // of all those templates
 	entries   *usage                        // of the attributes of entries
 
@@ -36,7 +37,7 @@ type compiled struct {
 	orgID    string
 	digest   string          // of the application's document
 	rowBytes int             // approximate memory of the application's row
-	cost     freemarker.Cost // of parsing the templates
+	cost     freemarker.Cost // of parsing the templates and compiling the schemas
 }
 
 // expansion is the result of expanding an application.
@@ -113,13 +114,9 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 		for _, text := range model.TemplatesIn(p.Value) {
 			c.defaults[p.Key] = addUses(c.defaults[p.Key], addTemplate(text))
 		}
-
-		if s, err := jsonschema.Compile(p.Schema); err == nil && len(p.Schema) > 0 {
-			c.schemas[p.Key] = s
-			c.uses.Names[p.Key] = true
-		}
 	}
 
+	c.schemaErr = c.compileSchemas(budget, app.Document.Parameters)
 	for key := range c.defaults {
 		c.uses.Names[key] = true
 	}
@@ -131,6 +128,31 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 	c.usage = templateUsage(strings.Join(readFacts, "\n"), c.uses)
 	c.cost = budget.Used()
 	return c
+}
+
+// compileSchemas compiles the valid schemas of parameters. It returns an error if they exhaust the budget.
+func (c *compiled) compileSchemas(budget *freemarker.Budget, parameters []model.Parameter) error {
+	checker := newChecker(budget)
+	for _, p := range parameters {
+		if len(p.Schema) == 0 {
+			continue
+		}
+
+		var cost freemarker.Cost
+		if schema, err := checker.Compile(p.Schema); err == nil {
+			c.schemas[p.Key] = schema
+			c.uses.Names[p.Key] = true
+			cost.Bytes = schema.Memory()
+		}
+
+		if budget.Spend(cost) != nil {
+			stopIfCanceled(budget)
+			return fmt.Errorf("the schemas and templates take more than %d MiB or %d steps together: "+
+				"use fewer rules, and shorter repetitions in patterns", freemarker.MaxWorkBytes>>20, freemarker.MaxSteps)
+		}
+	}
+
+	return nil
 }
 
 // clock matches the special variable with the current time.
@@ -208,6 +230,10 @@ func CheckApplication(r state.Reader, app *model.ApplicationRow) error {
 
 	if err := c.checkDefaults(doc.Parameters); err != nil {
 		return err
+	}
+
+	if c.schemaErr != nil {
+		return model.InvalidAt("parameters", "parameters: %v", c.schemaErr)
 	}
 
 	for i := range doc.Files {
@@ -477,9 +503,13 @@ func (c *compiled) expand(
 		return nil, renderer.err
 	}
 
-	var checker jsonschema.Checker
+	if c.schemaErr != nil {
+		return nil, &model.ExpansionError{Part: "parameters", Path: "parameters", Err: c.schemaErr}
+	}
+
+	checker := newChecker(renderer.budget)
 	for i, p := range app.Document.Parameters {
-		if err := c.checkValue(&checker, i, p.Key, vars); err != nil {
+		if err := c.checkValue(checker, i, p.Key, vars); err != nil {
 			return nil, err
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
 // Inspection lists everything that would keep an application from being planned for a host.
@@ -77,9 +76,9 @@ func (p *planner) expandPartly() (*model.ApplicationRow, []*model.ExpansionError
 		return app.Unexpanded(), failures
 	}
 
-	var checker jsonschema.Checker
+	checker := newChecker(renderer.budget)
 	for i, param := range app.Document.Parameters {
-		add(renderer.compiled.checkValue(&checker, i, param.Key, vars))
+		add(renderer.compiled.checkValue(checker, i, param.Key, vars))
 	}
 
 	expanded, ofParts := app.ExpandPartly(renderer.fieldEvaluator())
