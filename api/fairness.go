@@ -127,11 +127,18 @@ func (c *call) acquireSlot(ctx context.Context, of slots, party, what string) (r
 
 func acquire(ctx context.Context, of slots, party, what string) (release func(), err error) {
 	release, err = of.Acquire(ctx, party)
-	if errors.Is(err, limits.ErrBusy) || errors.Is(err, context.DeadlineExceeded) {
+	if !errors.Is(err, limits.ErrBusy) && !errors.Is(err, context.DeadlineExceeded) {
+		return release, err
+	}
+
+	if !of.IsTakenByOthers(party) {
 		return nil, errTooMany(of.limit, what)
 	}
 
-	return release, err
+	e := model.Errorf(model.Unavailable, "this node is busy with the requests of others (limit %q); nothing was done: "+
+		"try again after the time in Retry-After", of.limit)
+	e.RetryAfter = time.Second
+	return nil, limitReached(of.limit, e)
 }
 
 const (

@@ -85,6 +85,15 @@ func (s *Slots) HasWaiting() bool {
 	return len(s.waiting) > 0
 }
 
+// IsTakenByOthers reports whether no slot is free although the named party has none.
+func (s *Slots) IsTakenByOthers(name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	p := s.parties[name]
+	return s.free == 0 && (p == nil || p.slots == 0)
+}
+
 // grant gives free slots to waiting parties. The caller holds the lock.
 func (s *Slots) grant() {
 	for s.free > 0 && len(s.waiting) > 0 {
