@@ -2,7 +2,9 @@ package webhook
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -22,10 +24,12 @@ import (
 
 // Limits of a run, whose caller waits for it.
 const (
-	runTimeout    = 25 * time.Second // for all attempts
-	maxResponse   = 256 << 10        // bytes of a response with properties
-	maxPathLength = 200              // bytes of a JSONPath
-	maxMatches    = 100              // values per JSONPath
+	runTimeout      = 25 * time.Second // for all attempts
+	maxResponse     = 256 << 10        // bytes of a response with properties, and of all their values together
+	maxProperties   = 100              // per webhook
+	maxDescentSteps = 5                // after the .. in a JSONPath
+	maxPathLength   = 200              // bytes of a JSONPath
+	maxMatches      = 100              // values per JSONPath
 )
 
 // runRetryDelays returns the delays between the attempts of a run.
@@ -45,7 +49,7 @@ func (s *Sender) Check(w *model.Webhook) error {
 //
 // It returns the status of the last response, the values that the webhook's JSONPaths select from its body, and a
 // record of each attempt. The error is Conflict if no connection was made, and Unknown if the request may have been
-// sent. Errors contain no secrets.
+// sent. It is Invalid if the properties exceed a limit. Errors contain no secrets.
 func (s *Sender) Run(
 	ctx context.Context, w *model.Webhook, id string,
 ) (res model.WebhookResult, records []model.DeliveryRecord, err error) {
@@ -70,7 +74,8 @@ func (s *Sender) Run(
 
 		records = append(records, rec)
 		if !willRetry {
-			return result(paths, &rec, body), records, sendErr
+			res, err = result(paths, &rec, body)
+			return res, records, cmp.Or(sendErr, err)
 		}
 
 		if !sleep.For(ctx, pauses[attempt-1]) {
@@ -178,6 +183,11 @@ type path struct {
 
 // propertyPaths parses the JSONPaths of a webhook's properties.
 func propertyPaths(w *model.Webhook) ([]path, error) {
+	if len(w.Properties) > maxProperties {
+		return nil, model.Errorf(model.Invalid, "properties: there are %d: specify at most %d",
+			len(w.Properties), maxProperties)
+	}
+
 	out := make([]path, 0, len(w.Properties))
 	for _, p := range w.Properties {
 		e, err := parsePath(p.JSONPath)
@@ -192,8 +202,8 @@ func propertyPaths(w *model.Webhook) ([]path, error) {
 }
 
 // parsePath parses a JSONPath (RFC 9535) that selects a value from a webhook's response. Tenants write these paths, so
-// it refuses any that could be expensive to evaluate: long paths, paths with filters, and paths with more than one
-// recursive descent or union.
+// it refuses any that could be expensive to evaluate: long paths, paths with filters, and paths that could visit a
+// value many times.
 func parsePath(text string) (e jp.Expr, err error) {
 	if len(text) > maxPathLength {
 		return nil, fmt.Errorf("the jsonPath is longer than %d bytes", maxPathLength)
@@ -211,11 +221,19 @@ func parsePath(text string) (e jp.Expr, err error) {
 	}
 
 	multiplying := 0
-	for _, f := range e {
-		switch f.(type) {
+	for i, f := range e {
+		switch f := f.(type) {
 		case jp.Root, jp.Bracket, jp.Child, jp.Nth, jp.Wildcard, jp.Slice:
-		case jp.Descent, jp.Union: // each may multiply the results
+		case jp.Descent:
 			multiplying++
+			if len(e[i+1:]) > maxDescentSteps {
+				return nil, fmt.Errorf("the jsonPath %q has more than %d steps after its ..: use fewer", text, maxDescentSteps)
+			}
+		case jp.Union:
+			multiplying++
+			if hasDuplicates(f) {
+				return nil, fmt.Errorf("the jsonPath %q lists a name or number twice: remove one", text)
+			}
 		default:
 			return nil, fmt.Errorf("the jsonPath %q has a filter: use only names, numbers and *", text)
 		}
@@ -228,40 +246,72 @@ func parsePath(text string) (e jp.Expr, err error) {
 	return e, nil
 }
 
+func hasDuplicates(union jp.Union) bool {
+	for i, key := range union {
+		if slices.Contains(union[:i], key) {
+			return true
+		}
+	}
+
+	return false
+}
+
 // result returns the status of a response and the values that paths select from its JSON body. If the body is not JSON,
-// all values are null.
-func result(paths []path, rec *model.DeliveryRecord, answer []byte) model.WebhookResult {
+// all values are null. It returns an Invalid error if the values exceed maxResponse together.
+func result(paths []path, rec *model.DeliveryRecord, answer []byte) (model.WebhookResult, error) {
 	res := model.WebhookResult{ReturnCode: rec.Status, Properties: []model.PropertyResult{}}
 	var doc any
 	if exactjson.Decode(answer, &doc) != nil {
 		doc = nil
 	}
 
+	size := 0
 	for _, p := range paths {
-		res.Properties = append(res.Properties, model.PropertyResult{Name: p.name, Value: findValue(p.expr, doc)})
+		// Matches can contain one another, so even one property can be much larger than the response.
+		matches := findMatches(p.expr, doc)
+		for _, match := range matches {
+			size += encodedSize(match)
+			if size > maxResponse {
+				return model.WebhookResult{ReturnCode: rec.Status}, model.Errorf(model.Invalid,
+					"the webhook was called and returned status %d, but its properties are larger than %d KiB together: "+
+						"select less with the jsonPath of %q", rec.Status, maxResponse>>10, p.name)
+			}
+		}
+
+		property := model.PropertyResult{Name: p.name}
+		if len(matches) == 1 {
+			property.Value = matches[0]
+		} else if len(matches) > 1 {
+			property.Value = matches
+		}
+
+		res.Properties = append(res.Properties, property)
 	}
 
-	return res
+	return res, nil
 }
 
-// findValue returns nil if e matches nothing in doc, the value if it matches once, and otherwise a list of up to
-// maxMatches values. A panic in the JSONPath library counts as no match.
-func findValue(e jp.Expr, doc any) (value any) {
+// encodedSize returns the length of a decoded value as JSON.
+func encodedSize(value any) int {
+	var encoded bytes.Buffer
+	encoder := json.NewEncoder(&encoded)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(value) // it was JSON before
+	return encoded.Len() - len("\n")
+}
+
+// findMatches returns up to maxMatches values that e selects in doc. A panic in the JSONPath library counts as no
+// match.
+func findMatches(e jp.Expr, doc any) (matches []any) {
 	defer func() {
 		if recover() != nil {
-			value = nil
+			matches = nil
 		}
 	}()
 
+	// Without the copy, the list of all matches would stay in memory.
 	found := e.Get(doc)
-	switch {
-	case len(found) == 0:
-		return nil
-	case len(found) == 1:
-		return found[0]
-	}
-
-	return found[:min(len(found), maxMatches)]
+	return slices.Clone(found[:min(len(found), maxMatches)])
 }
 
 // redactedError hides the URL of the request, which may contain secrets.

@@ -113,6 +113,7 @@ func TestInvalidPathsAreRefused(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{
 		"", "$..a..b", "$[?(@.a == 1)]", "$['a','b']['c','d']", "$." + strings.Repeat("a", 300), "$[", "$.a[?@..x]",
+		"$[0,1,0][*]", "$['a','a'].*", "$..*.*.*.*.*.*",
 	} {
 		w := model.Webhook{Properties: []model.JSONProperty{{Name: "p", JSONPath: text}}}
 		if err := NewSender(nil).Check(&w); model.CodeOf(err) != model.Invalid {
@@ -133,7 +134,11 @@ func FuzzPath(f *testing.F) {
 			return
 		}
 
-		res := result([]path{{"p", e}}, &model.DeliveryRecord{}, []byte(answer))
+		res, err := result([]path{{"p", e}}, &model.DeliveryRecord{}, []byte(answer))
+		if model.CodeOf(err) == model.Invalid {
+			return
+		}
+
 		if _, err := json.Marshal(res); err != nil {
 			t.Fatal(err)
 		}

@@ -23,7 +23,11 @@ func FuzzAnswer(f *testing.F) {
 			return
 		}
 
-		res := result(paths, &model.DeliveryRecord{Status: 200}, answer)
+		res, err := result(paths, &model.DeliveryRecord{Status: 200}, answer)
+		if model.CodeOf(err) == model.Invalid {
+			return
+		}
+
 		if _, err := json.Marshal(res); err != nil || len(res.Properties) != 1 {
 			t.Fatalf("%+v: %v", res, err)
 		}
