@@ -2,6 +2,7 @@ package model
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"maps"
 	"reflect"
@@ -24,7 +25,15 @@ type Secrecy struct {
 	items  *Secrecy            // elements of lists
 }
 
-// ParseSecrecy returns the parts of a value that a JSON schema marks with "secret" or "password".
+// Limits of a Secrecy. Uniting schemas can multiply their parts, and masking decodes a value again at each level.
+// Beyond these limits the whole value is secret, which reveals nothing and costs nothing.
+const (
+	maxSecrecyParts = 2000
+	maxSecrecyDepth = 12
+)
+
+// ParseSecrecy returns the parts of a value that a JSON schema marks with "secret" or "password". If the marks are too
+// intricate, the whole value is secret.
 func ParseSecrecy(schema json.RawMessage) *Secrecy {
 	// Most schemas mark nothing, so avoid parsing them. A \u escape could hide one of the keywords.
 	if !bytes.Contains(schema, []byte(`secret`)) && !bytes.Contains(schema, []byte(`password`)) &&
@@ -38,12 +47,44 @@ func ParseSecrecy(schema json.RawMessage) *Secrecy {
 		return &Secrecy{all: true}
 	}
 
+	// The schema may not have been validated yet.
+	if bytes.Count(schema, []byte("{")) > maxSecrecyParts {
+		return &Secrecy{all: true}
+	}
+
 	var doc any
 	if json.Unmarshal(schema, &doc) != nil {
 		return nil
 	}
 
-	return secrecyOf(doc)
+	// Comparing with the schema's length keeps the memory for many small schemas proportional to their size.
+	secrecy := secrecyOf(doc)
+	if parts, depth := secrecy.size(); parts > len(schema)/2 || depth > maxSecrecyDepth {
+		return &Secrecy{all: true}
+	}
+
+	return secrecy
+}
+
+// size returns the number of parts that s describes, and how deep the deepest secret is nested.
+func (s *Secrecy) size() (parts, depth int) {
+	if s == nil || s.all {
+		return 0, 0
+	}
+
+	add := func(child *Secrecy) {
+		childParts, childDepth := child.size()
+		parts += 1 + childParts
+		depth = max(depth, 1+childDepth)
+	}
+
+	add(s.rest)
+	add(s.items)
+	for _, field := range s.fields {
+		add(field)
+	}
+
+	return parts, depth
 }
 
 // secrecyOf returns the parts of a value that a decoded JSON schema marks as secret, or nil if there are none.
@@ -99,10 +140,8 @@ func secrecyOfChildren(keywords map[string]any) *Secrecy {
 	// Patterns are not evaluated. Each one is assumed to match every field.
 	patterns, _ := keywords["patternProperties"].(map[string]any)
 	for _, subschema := range patterns {
-		matched := secrecyOf(subschema)
-		secrecy.rest = secrecy.rest.Or(matched)
-		for name := range secrecy.fields {
-			secrecy.fields[name] = secrecy.fields[name].Or(matched)
+		if matched := secrecyOf(subschema); matched != nil {
+			secrecy = secrecy.Or(&Secrecy{rest: matched})
 		}
 	}
 
@@ -155,23 +194,59 @@ func (s *Secrecy) Schema() json.RawMessage {
 // Whole reports whether the whole value is secret.
 func (s *Secrecy) Whole() bool { return s != nil && s.all }
 
-// Or returns the union of s and o: a part is secret if either marks it.
+// Or returns the union of s and o: a part is secret if either marks it. If the union has too many parts, the whole
+// value is secret.
 func (s *Secrecy) Or(o *Secrecy) *Secrecy {
-	switch {
-	case s == nil || o.Whole():
-		return o
-	case o == nil || s.all:
-		return s
+	if s == nil || o == nil {
+		return cmp.Or(s, o)
 	}
 
-	out := &Secrecy{fields: map[string]*Secrecy{}, rest: s.rest.Or(o.rest), items: s.items.Or(o.items)}
-	for _, from := range []*Secrecy{s, o} {
-		for name := range from.fields {
-			out.fields[name] = s.field(name).Or(o.field(name))
-		}
+	budget := maxSecrecyParts
+	union := s.unite(o, &budget)
+	if budget < 0 {
+		return &Secrecy{all: true}
+	}
+
+	return union
+}
+
+// unite implements Or, and subtracts the parts of the result from budget. If that becomes negative, the result is
+// incomplete.
+func (s *Secrecy) unite(o *Secrecy, budget *int) *Secrecy {
+	*budget--
+	switch {
+	case *budget < 0 || s.Whole():
+		return s
+	case o.Whole():
+		return o
+	case s == nil || o == nil:
+		parts, _ := cmp.Or(s, o).size()
+		*budget -= parts
+		return cmp.Or(s, o)
+	}
+
+	out := &Secrecy{
+		fields: map[string]*Secrecy{},
+		rest:   s.rest.unite(o.rest, budget),
+		items:  s.items.unite(o.items, budget),
+	}
+	for _, name := range s.namesWith(o) {
+		out.fields[name] = s.field(name).unite(o.field(name), budget)
 	}
 
 	return out
+}
+
+// namesWith returns the fields that s or o declares. Each appears once, or a recursion would double at every level.
+func (s *Secrecy) namesWith(o *Secrecy) []string {
+	names := slices.Collect(maps.Keys(s.fields))
+	for name := range o.fields {
+		if _, ok := s.fields[name]; !ok {
+			names = append(names, name)
+		}
+	}
+
+	return names
 }
 
 // field returns the secrecy of one field of an object.
@@ -205,11 +280,9 @@ func (s *Secrecy) Covers(o *Secrecy) bool {
 		return false
 	}
 
-	for _, from := range []*Secrecy{s, o} {
-		for name := range from.fields {
-			if !s.field(name).Covers(o.field(name)) {
-				return false
-			}
+	for _, name := range s.namesWith(o) {
+		if !s.field(name).Covers(o.field(name)) {
+			return false
 		}
 	}
 
@@ -308,12 +381,26 @@ func (s *Secrecy) unmaskObject(
 	return ToJSON(fields), true, nil
 }
 
+// maxCopyFactor limits how much a list may grow because several of its elements get the same stored secrets.
+const maxCopyFactor = 16
+
 // unmaskList implements Unmask for a list. list is value in decoded form, and is modified.
 func (s *Secrecy) unmaskList(
 	value json.RawMessage, list []json.RawMessage, old json.RawMessage,
 ) (json.RawMessage, bool, error) {
 	oldList, _ := listIn(old)
 	previous := s.matchElements(list, oldList)
+
+	// Many masks can stand for the same large secret.
+	copied := 0
+	for _, element := range previous {
+		copied += len(element)
+	}
+
+	if copied > len(old)+maxCopyFactor*len(value) {
+		return nil, false, Errorf(Invalid, "the masks in a list repeat secrets of more than %d times the list's size: "+
+			"specify their values", maxCopyFactor)
+	}
 
 	changed := false
 	for i, element := range list {
@@ -340,18 +427,24 @@ func (s *Secrecy) matchElements(list, oldList []json.RawMessage) []json.RawMessa
 	previous := make([]json.RawMessage, len(list))
 	used := make([]bool, len(oldList))
 
+	oldMasked := make([]string, len(oldList))
+	firstIndex := map[string]int{}
+	for i, old := range slices.Backward(oldList) {
+		oldMasked[i] = string(s.item().Mask(old))
+		firstIndex[oldMasked[i]] = i
+	}
+
 	// An element that wasn't edited equals an old element once both are masked.
 	for i, element := range list {
-		masked := s.item().Mask(element)
-		isSame := func(old json.RawMessage) bool { return bytes.Equal(s.item().Mask(old), masked) }
+		masked := string(s.item().Mask(element))
+		match, ok := firstIndex[masked]
 
 		// Several elements may differ only in their secrets, so prefer the one at the same position.
-		match := i
-		if i >= len(oldList) || !isSame(oldList[i]) {
-			match = slices.IndexFunc(oldList, isSame)
+		if i < len(oldList) && oldMasked[i] == masked {
+			match = i
 		}
 
-		if match >= 0 {
+		if ok {
 			previous[i] = oldList[match]
 			used[match] = true
 		}

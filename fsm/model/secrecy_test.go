@@ -2,8 +2,10 @@ package model_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -92,6 +94,72 @@ func TestSchemaOfASecrecyMarksTheSameParts(t *testing.T) {
 		want := model.ParseSecrecy(json.RawMessage(schema))
 		if got := model.ParseSecrecy(want.Schema()); !got.Covers(want) || !want.Covers(got) {
 			t.Errorf("%s became %s", schema, want.Schema())
+		}
+	}
+}
+
+// nestedSchema returns inner, wrapped depth times in the format.
+func nestedSchema(depth int, format, inner string) string {
+	for range depth {
+		inner = fmt.Sprintf(format, inner)
+	}
+
+	return inner
+}
+
+func TestIntricateSecrecyHidesTheWholeValue(t *testing.T) {
+	const secret = `{"secret": true}`
+	const anyField = `{"additionalProperties": %s}`
+
+	// Each of these names its fields at another level, so their union has a part for each combination of names.
+	var levels []string
+	var union *model.Secrecy
+	for i := range 8 {
+		named := `{"properties": {"a": {}, "b": {}, "c": {}}, "additionalProperties": ` +
+			nestedSchema(8-i, anyField, secret) + `}`
+		levels = append(levels, nestedSchema(i, anyField, named))
+		union = union.Or(model.ParseSecrecy(json.RawMessage(levels[i])))
+	}
+
+	if !union.Whole() {
+		t.Error("the union of several schemas is not limited")
+	}
+
+	deep := nestedSchema(28, `{"properties": {"a": %s}}`, secret)
+	for name, schemas := range map[string][]string{
+		"combinations": levels,
+		"deep":         {deep, deep},
+		"many":         slices.Repeat([]string{`{"items": ` + secret + `}`}, 5000),
+	} {
+		if !model.ParseSecrecy(json.RawMessage(`{"allOf": [` + strings.Join(schemas, ",") + `]}`)).Whole() {
+			t.Errorf("%s: the value is not secret as a whole", name)
+		}
+	}
+}
+
+func TestUnmaskingAnEditedListTakesLinearWork(t *testing.T) {
+	const items = 500
+	secrecy := model.ParseSecrecy(json.RawMessage(`{"items": {"properties": {"p": {"secret": true}}}}`))
+	old := model.ToJSON(slices.Repeat([]map[string]string{{"name": "old", "p": "s3cret"}}, items))
+	edited := model.ToJSON(slices.Repeat([]map[string]string{{"name": "new", "p": model.MaskText}}, items))
+
+	allocations := testing.AllocsPerRun(1, func() {
+		if value, _, err := secrecy.Unmask(edited, old); err != nil || strings.Count(string(value), "s3cret") != items {
+			t.Errorf("%.100s: %v", value, err)
+		}
+	})
+	if allocations > 500*items {
+		t.Errorf("%.0f allocations for %d items", allocations, items)
+	}
+}
+
+func TestMasksCannotMultiplyALargeSecret(t *testing.T) {
+	secrecy := model.ParseSecrecy(json.RawMessage(`{"items": {"secret": true}}`))
+	old := model.ToJSON([]string{strings.Repeat("s", 100_000)})
+	for count, isValid := range map[int]bool{1: true, 100: false} {
+		value, _, err := secrecy.Unmask(model.ToJSON(slices.Repeat([]string{model.MaskText}, count)), old)
+		if (err == nil) != isValid {
+			t.Errorf("%d masks became %d bytes: %v", count, len(value), err)
 		}
 	}
 }

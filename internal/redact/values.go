@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/base64"
 	"encoding/json"
+	"fmt"
 	"html"
 	"net/url"
 	"slices"
@@ -21,6 +22,9 @@ const (
 	// maxCuts limits how many gaps in a string are checked for partial secrets. The agent and the server
 	// each add at most one.
 	maxCuts = 4
+
+	maxMemory     = 64 << 20 // bytes for the forms of all secrets
+	bytesPerPiece = 16       // apart from its text
 )
 
 // Options adjust what Values masks.
@@ -43,12 +47,19 @@ type Values struct {
 	first   [257]int // for each byte, the index of the first piece that starts with it or a greater byte
 }
 
-// New prepares to mask secrets. The result takes memory in proportion to their total length.
+// New prepares to mask secrets. The result takes memory in proportion to their total length. If that would exceed
+// 64 MiB, the result masks all text, and says so.
 func New(secrets []string, options Options) *Values {
 	var pieces []string
+	memory := 0
 	for _, secret := range secrets {
 		// Pieces overlap, so a cut near the edge of one piece leaves enough of its neighbor to recognize.
 		for _, form := range formsOf(secret) {
+			memory += len(form) + bytesPerPiece*(1+len(form)/(pieceSize/2))
+			if memory > maxMemory {
+				return maskingEverything(options)
+			}
+
 			if !options.WholeWords || strings.TrimSpace(form) != "" {
 				pieces = appendPieces(pieces, form, pieceSize, pieceSize/2)
 			}
@@ -62,6 +73,22 @@ func New(secrets []string, options Options) *Values {
 		}
 	}
 
+	return newValues(pieces, options)
+}
+
+// maskingEverything returns Values for which every byte is a secret.
+func maskingEverything(options Options) *Values {
+	pieces := make([]string, 256)
+	for b := range pieces {
+		pieces[b] = string([]byte{byte(b)})
+	}
+
+	mask := fmt.Sprintf("%s (all hidden, because masking the secrets would take more than %d MiB)",
+		cmp.Or(options.Mask, ShortMask), maxMemory>>20)
+	return newValues(pieces, Options{Mask: mask})
+}
+
+func newValues(pieces []string, options Options) *Values {
 	pieces = slices.DeleteFunc(pieces, func(piece string) bool { return piece == "" })
 	slices.Sort(pieces)
 

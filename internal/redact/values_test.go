@@ -164,3 +164,15 @@ func TestFragmentsMaskWhatATemplateHasEncoded(t *testing.T) {
 		}
 	}
 }
+
+func TestSecretsBeyondTheMemoryLimitMaskEverything(t *testing.T) {
+	var secrets []string
+	for i := range 8 {
+		secrets = append(secrets, fmt.Sprint(i, strings.Repeat("'", 1<<20)))
+	}
+
+	got := hostSecrets(append(secrets, "hunter2")...).Mask("the password is hunter2")
+	if !strings.HasPrefix(got, Mask) || !strings.Contains(got, "64 MiB") || strings.Contains(got, "hunter2") {
+		t.Errorf("got %q", got)
+	}
+}

@@ -1,6 +1,7 @@
 package resolve_test
 
 import (
+	"fmt"
 	"strconv"
 	"strings"
 	"testing"
@@ -203,6 +204,23 @@ func TestSecretsThroughLinks(t *testing.T) {
 		if err != nil || got.Source.Secret != want || len(got.Value) == 0 {
 			t.Errorf("%s: %+v %v, want secret %v", key, got, err, want)
 		}
+	}
+}
+
+func TestSecretWithManyLinksIsCollectedOnce(t *testing.T) {
+	t.Parallel()
+	w := coretest.New(t)
+	org := w.Owner(model.LevelOrganization, w.Org)
+	secret := coretest.Value(`{"secret":true}`)
+	w.Set(org, model.Setting{Key: "own", Value: coretest.Value(`"s3cret"`), Schema: secret})
+	for i := range 20 {
+		w.Set(org, model.Setting{Key: fmt.Sprint("link", i), Link: "organizations/Demo/settings/own", Schema: secret})
+	}
+
+	id := w.Host("h1")
+	host, _ := state.Get[model.HostRow](w.DB.Local(), id)
+	if got := resolve.SecretTexts(w.DB.Local(), host); len(got) != 1 || got[0] != "s3cret" {
+		t.Errorf("got %q", got)
 	}
 }
 

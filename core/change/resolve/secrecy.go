@@ -232,11 +232,18 @@ func SecretTexts(r state.Reader, h *model.HostRow) []string {
 		owners = append(owners, lookup.OwnerOf(h))
 	}
 
+	// Links and inheritance can repeat a large value thousands of times, so decode each value only once.
+	values := map[string]*model.Secrecy{}
+	add := func(secrecy *model.Secrecy, value []byte) {
+		if secrecy != nil && !values[string(value)].Covers(secrecy) {
+			values[string(value)] = values[string(value)].Or(secrecy)
+		}
+	}
+
 	// The machine may still have a generated secret that no application reads any longer.
-	var out []string
 	for _, row := range state.List[model.SettingRow](r, model.SettingsOf(h.ID)) {
 		if row.AppID != "" {
-			out = append(out, model.ParseSecrecy(row.Schema).Texts(row.Value)...)
+			add(model.ParseSecrecy(row.Schema), row.Value)
 		}
 	}
 
@@ -248,11 +255,17 @@ func SecretTexts(r state.Reader, h *model.HostRow) []string {
 		c := ListedChain(r, o)
 		for _, e := range c.getAll(r, c.keysWith(r, isMarked)) {
 			if e.Problem() == nil {
-				out = append(out, marked.Secrecy(c, e.Key).Texts(e.Value)...)
+				add(marked.Secrecy(c, e.Key), e.Value)
 			}
 		}
 	}
 
+	var out []string
+	for value, secrecy := range values {
+		out = append(out, secrecy.Texts([]byte(value))...)
+	}
+
+	slices.Sort(out)
 	return out
 }
 
