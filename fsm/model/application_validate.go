@@ -35,7 +35,10 @@ func (a *Application) Validate() error {
 	a.validateReactions(&c)
 	a.validatePlaybooks(&c)
 	for i := range a.Trees {
-		c.within(ItemPath("trees", i), func() { a.Trees[i].checkLinks(&c) })
+		c.within(ItemPath("trees", i), func() {
+			a.Trees[i].checkLinks(&c)
+			a.Trees[i].checkPatternCost(&c)
+		})
 	}
 
 	c.checkAt("name", CheckName("application", a.Name))
@@ -261,7 +264,16 @@ func checkPath(kind, name, where string) error {
 	return nil
 }
 
+// maxParameters limits the parameters of an object, because several checks compare each of them with all others.
+const maxParameters = 2000
+
 func (c *checker) parameters(parameters []Parameter) {
+	if len(parameters) > maxParameters {
+		c.failAt("parameters", "there are %d parameters, but the maximum is %d: combine some into a list or an object",
+			len(parameters), maxParameters)
+		return
+	}
+
 	for i := range parameters {
 		p := &parameters[i]
 		c.within(ItemPath("parameters", i), func() {

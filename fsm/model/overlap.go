@@ -13,6 +13,9 @@ import (
 // maxPatternMatches limits the work done by one call to Overlap. Files beyond the limit are not checked.
 const maxPatternMatches = 200_000
 
+// bytesPerPatternMatch is how many comparisons of bytes count as one more match.
+const bytesPerPatternMatch = 1024
+
 // Footprint lists the files and host names that an application's resources manage on a machine. It is used to find
 // resources that have different IDs but would still undo each other.
 type Footprint struct {
@@ -204,7 +207,7 @@ func (f *Footprint) fileOverlap(other *Footprint) *Overlap {
 
 // conflictReason explains why the write w conflicts with the archive or checkout, or returns "" if it doesn't. member
 // is the written file's path relative to the holder's directory. If there is no conflict, patterns is the number of
-// exclude patterns that may have been tried.
+// exclude patterns that may have been tried, where a long one counts several times.
 func (h holder) conflictReason(w write, member string) (reason string, patterns int) {
 	if h.entry.Type == "git" {
 		// Only an edit implies that the file comes from the repository. Other writes may be to untracked files.
@@ -218,7 +221,11 @@ func (h holder) conflictReason(w write, member string) (reason string, patterns 
 	}
 
 	if resourcetype.Excludes(h.exclude, member) {
-		return "", len(h.exclude)
+		for _, pattern := range h.exclude {
+			patterns += 1 + len(pattern)*len(member)/bytesPerPatternMatch
+		}
+
+		return "", patterns
 	}
 
 	return fmt.Sprintf(

@@ -84,6 +84,7 @@ func (a *ApplicationRow) expandTreeOf(declaring *Application, t *Tree, entries [
 		Handling:  t.Handling,
 	}}
 
+	canMatch := !t.hasExpensivePatterns() // otherwise checkPatternCost refuses the tree
 	t.files = make([]File, 0, len(entries))
 	for _, e := range entries {
 		name := t.Name + "/" + e.Path
@@ -111,7 +112,7 @@ func (a *ApplicationRow) expandTreeOf(declaring *Application, t *Tree, entries [
 			Group:     t.Group,
 			Mode:      t.fileMode(e.Mode),
 			Delimiter: t.Delimiter,
-			verbatim:  !t.isTemplate(e.Path),
+			verbatim:  !canMatch || !t.isTemplate(e.Path),
 			Handling:  t.Handling,
 		})
 	}
@@ -175,6 +176,36 @@ func (t *Tree) fileMode(uploaded fs.FileMode) string {
 	}
 
 	return octal(fs.FileMode(mode))
+}
+
+// maxPatternCost limits how many bytes the template patterns of a tree may compare for an average entry.
+const maxPatternCost = 1 << 15
+
+// hasExpensivePatterns reports whether matching the entries with the template patterns could exceed maxPatternCost.
+func (t *Tree) hasExpensivePatterns() bool {
+	pathBytes := 0
+	for _, e := range t.entries {
+		pathBytes += len(e.Path)
+	}
+
+	var cost int64
+	for _, pattern := range t.Templates {
+		attempts := len(t.entries)
+		if strings.Contains(pattern, "*") { // the rest of the pattern is tried at each position
+			attempts = pathBytes
+		}
+
+		cost += int64(attempts) * int64(len(pattern)+1)
+	}
+
+	return cost > maxPatternCost*int64(len(t.entries))
+}
+
+func (t *Tree) checkPatternCost(c *checker) {
+	if t.hasExpensivePatterns() {
+		c.failAt("templates", "tree %q: templates could take more than %d comparisons for each file: "+
+			"use fewer or shorter patterns", t.Name, maxPatternCost)
+	}
 }
 
 func (t *Tree) isTemplate(file string) bool {
