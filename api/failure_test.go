@@ -64,6 +64,7 @@ func faultySite(t *testing.T) (*site, *faultyStore) {
 func TestClusterErrors(t *testing.T) {
 	t.Parallel()
 	s, f := faultySite(t)
+	s.db.AllowPanics()
 	hang := func(ctx context.Context) error {
 		<-ctx.Done()
 		return ctx.Err()

@@ -2,10 +2,8 @@ package api
 
 import (
 	"crypto/rand"
-	"fmt"
 	"log/slog"
 	"net/http"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
@@ -185,7 +183,7 @@ func recoveryMiddleware(g *gin.Context) {
 }
 
 // panicError returns the error for a recovered panic. The store panics when it cannot read a row or is refused a slot,
-// and then has an error of its own. Any other panic is a bug and is logged with its stack, except for
+// and then has an error of its own. Any other panic is a bug and goes to the store's guard, except for
 // http.ErrAbortHandler, which panicError raises again so that net/http closes the connection.
 func panicError(c *call, p any) error {
 	if p == http.ErrAbortHandler { //nolint:errorlint // net/http compares it this way, too
@@ -196,9 +194,7 @@ func panicError(c *call, p any) error {
 		return err
 	}
 
-	c.srv.cfg.Log.Error("a handler panicked", "id", c.id, "route", c.route.Name,
-		"panic", fmt.Sprint(p), "stack", string(debug.Stack()))
-	return model.Errorf(model.Internal, "panic")
+	return c.srv.cfg.Store.Local().Guard().Recovered(p)
 }
 
 // routeMiddleware returns the first stage of a route. It stores the route and its parameters in the call.

@@ -147,7 +147,7 @@ func TestPreviewStopsWhenItsClientDisconnects(t *testing.T) {
 	// The client disconnects when the expansion reads the host's facts, by which time the request has its slot.
 	ctx, disconnect := context.WithCancel(t.Context())
 	defer disconnect()
-	s.db.Store().OnRead(func(table string, _ int) {
+	s.db.Store().OnRead(func(table, _ string, _ int) {
 		if table == (&model.FactsRow{}).Table() {
 			disconnect()
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/cluster/transport"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/panics"
 )
 
 // Config configures a node. Zero values of the fields below Version mean the defaults.
@@ -35,6 +36,7 @@ type Config struct {
 	Tables           []state.TableDef // in addition to the cluster's own
 	Bootstrap        Bootstrap        // if DataDir belongs to a member, only its Expect, Secret and Join are used
 	Duties           []NamedDuty      // run while this node leads
+	Guard            *panics.Guard    // for transactions and duties; if it is nil, their panics stop the process
 	// Secret encrypts the node's keys on disk, and PreviousSecret only decrypts them; see pki.Dir. Both may be nil.
 	Secret, PreviousSecret *pki.Secret
 	// HandleMemberQuery answers QueryMember. It may be nil.

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/panics"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -321,10 +322,12 @@ func (n *Node) runDuties(ctx context.Context, lead *Lead) {
 	wg.Wait()
 }
 
-// runDuty runs d until it succeeds or ctx ends, and restarts it a second after each failure.
+// runDuty runs d until it succeeds or ctx ends, and restarts it a second after each failure. The delay grows while
+// it keeps panicking.
 func (n *Node) runDuty(ctx context.Context, lead *Lead, d NamedDuty) {
+	var delay time.Duration
 	for ctx.Err() == nil {
-		err := d.runOnce(ctx, lead)
+		err := n.cfg.Guard.Try(func() error { return d.runOnce(ctx, lead) })
 		if err == nil || ctx.Err() != nil {
 			return
 		}
@@ -335,7 +338,13 @@ func (n *Node) runDuty(ctx context.Context, lead *Lead, d NamedDuty) {
 			n.log.Error("a duty failed; restarting it", "duty", d.Name, "error", err)
 		}
 
-		sleep.For(ctx, time.Second)
+		if panics.Is(err) {
+			delay = panics.NextDelay(delay)
+		} else {
+			delay = time.Second
+		}
+
+		sleep.For(ctx, delay)
 	}
 }
 

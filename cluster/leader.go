@@ -182,7 +182,7 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 	case opQuery:
 		// Without a handler, this ends in the error for an unknown request below.
 		if n.cfg.HandleQuery != nil {
-			return n.cfg.HandleQuery(ctx, body)
+			return n.answerQuery(ctx, n.cfg.HandleQuery, body)
 		}
 	case opTransfer:
 		if err := n.checkSuccessorClock(ctx, string(body)); err != nil {

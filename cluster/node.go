@@ -408,6 +408,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 		return err
 	}
 
+	store.SetGuard(n.cfg.Guard)
 	n.store = store
 	machine := &machine{FSM: inner, interrupted: ctx.Err}
 	n.machine = machine

@@ -7,6 +7,9 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/panics"
 )
 
 // KnownMembers is like Members, but adds the nodes that appear only in raft's configuration. After a restart without a
@@ -55,5 +58,16 @@ func (n *Node) handleMemberQuery(ctx context.Context, name string, query []byte)
 		return nil, errors.New("it answers no queries")
 	}
 
-	return n.cfg.HandleMemberQuery(ctx, query)
+	return n.answerQuery(ctx, n.cfg.HandleMemberQuery, query)
+}
+
+// answerQuery calls a handler from the configuration. The error for a panic has a code, so the query isn't repeated.
+func (n *Node) answerQuery(
+	ctx context.Context, handle func(context.Context, []byte) ([]byte, error), query []byte,
+) (response []byte, err error) {
+	if !n.cfg.Guard.Run(func() { response, err = handle(ctx, query) }) {
+		return nil, model.Errorf(model.Conflict, "%v", panics.ErrRecovered)
+	}
+
+	return response, err
 }

@@ -106,7 +106,7 @@ func (d *Difference) collect(h *history) {
 	d.keys = map[changeKey]struct{}{}
 	d.filter = new([1 << 14]bool)
 	for _, g := range h.after(d.since) {
-		d.st.noteRead(changesRead, len(g.changes))
+		d.st.noteRead(changesRead, "", len(g.changes))
 		for key, index := range g.changes {
 			if index > d.since {
 				d.keys[key] = struct{}{}

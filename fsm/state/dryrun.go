@@ -27,8 +27,9 @@ func InDryRun(r Reader) bool {
 	return tx != nil && tx.dryRun
 }
 
-// Try runs fn in a dry run. Like Store.Attempt, it returns an error if a stored row cannot be read.
+// Try runs fn in a dry run. Like Store.Attempt, it returns an error if a stored row cannot be read or fn panics.
 func (tx *Tx) Try(fn func(*Tx) error) (err error) {
+	defer tx.base.Guard().Catch(&err)
 	defer CatchUnreadable(&err)
 
 	if !tx.dryRun {

@@ -10,8 +10,9 @@ import (
 )
 
 // Attempt runs fn once in a new transaction. It returns the commit to propose, or nil if fn wrote nothing. It returns
-// errors of fn unchanged, and an error if a stored row cannot be read.
+// errors of fn unchanged, and an error if a stored row cannot be read or fn panics.
 func (s *Store) Attempt(o TxOptions, fn func(*Tx) error) (c *Commit, err error) {
+	defer s.guard.Load().Catch(&err)
 	defer CatchUnreadable(&err)
 
 	tx := s.Begin(o)

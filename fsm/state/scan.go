@@ -20,7 +20,7 @@ func newScan(v *View) *scan {
 // rows calls f with each row whose table and key begin with prefix, until f or the context returns an error.
 func (s *scan) rows(ctx context.Context, prefix string, f func(*record) error) error {
 	return s.v.pub.each(prefix, func(rec *record) error {
-		s.st.noteRead(rec.table, 1)
+		s.st.noteRead(rec.table, rec.key, 1)
 		if err := f(rec); err != nil {
 			return err
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/muster-hq/muster/fsm/seal"
+	"github.com/muster-hq/muster/internal/panics"
 )
 
 // DefaultWindow is the default of Options.Window.
@@ -56,7 +57,8 @@ type Options struct {
 // Restore and Load, which belong to the goroutine that applies the log.
 type Store struct {
 	pub      atomic.Pointer[published]
-	onRead   atomic.Pointer[func(table string, n int)]
+	onRead   atomic.Pointer[func(table, name string, n int)]
+	guard    atomic.Pointer[panics.Guard]
 	watchers watchers
 	locks    lockQueues
 	enc      compressor

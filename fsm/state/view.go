@@ -66,7 +66,7 @@ func (v *View) Await(ctx context.Context, index uint64) (*View, error) {
 func (v *View) store() *Store { return v.st }
 
 func (v *View) peek(table, key string) *record {
-	v.st.noteRead(table, 1)
+	v.st.noteRead(table, key, 1)
 	return v.pub.row(table, key)
 }
 
@@ -95,7 +95,7 @@ func (v *View) members(table, rng string) []*record {
 	}
 
 	recs := v.pub.list(table, rng)
-	v.st.noteRead(table, max(len(recs), 1))
+	v.st.noteRead(table, rng, max(len(recs), 1))
 	return recs
 }
 
@@ -107,7 +107,7 @@ func (v *View) firstKeys(table, rng string, n int) []string {
 	}
 
 	keys := v.pub.keys(table, rng, n)
-	v.st.noteRead(table+KeysSuffix, max(len(keys), 1))
+	v.st.noteRead(table+KeysSuffix, rng, max(len(keys), 1))
 	return keys
 }
 

@@ -77,7 +77,7 @@ func newServer(t *testing.T, hosts int) *server {
 	}
 
 	s.settle()
-	s.DB.Store().OnRead(func(table string, n int) {
+	s.DB.Store().OnRead(func(table, _ string, n int) {
 		// The change history has no rows. Its size is bounded, and depends on the time since its last rotation.
 		if table != "_changes" {
 			s.rowsRead.Add(int64(n))

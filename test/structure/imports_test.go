@@ -136,7 +136,7 @@ func TestImportTable(t *testing.T) {
 			// import nothing of ours
 			may := append(slices.Clone(r.may), "internal/atomicfile", "internal/osrelease", "internal/egress",
 				"internal/limits", "internal/sdnotify", "internal/sleep", "internal/systems", "internal/buildinfo", "fsm/seal",
-				"internal/slicesx", "internal/jsonsize", "internal/textdiff")
+				"internal/slicesx", "internal/panics", "internal/jsonsize", "internal/textdiff")
 
 			// imports only the model
 			may = append(may, "fsm/model/filetree")

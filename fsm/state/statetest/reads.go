@@ -16,7 +16,7 @@ func (db *DB) Measure(f func()) Cost {
 	cost := Cost{Reads: map[string]int{}}
 	before := db.st.AppliedIndex()
 	ended := false
-	db.st.OnRead(func(table string, n int) {
+	db.st.OnRead(func(table, _ string, n int) {
 		mu.Lock()
 		defer mu.Unlock()
 		if !ended {

@@ -64,6 +64,7 @@ func NewOptions(t testing.TB, o state.Options) *DB {
 		}
 	})
 
+	st.SetGuard(failingGuard(t))
 	db := &DB{st: st, options: o, clock: time.Now}
 	b := st.Batch()
 	db.index = 1
