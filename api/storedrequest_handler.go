@@ -482,7 +482,7 @@ func (s *Server) StepStoredRequests(
 
 		// The organization may have more pending requests, so the caller must not sleep.
 		idle = 0
-		stepErr := background.Do(row.OrgID, func() error {
+		step := func() error {
 			if gate.IsDue(view, row) {
 				return s.runStored(ctx, view, row)
 			}
@@ -492,7 +492,9 @@ func (s *Server) StepStoredRequests(
 				tx.SetActor("")
 				return gate.Expire(tx, row.Key())
 			})
-		})
+		}
+
+		stepErr := background.Do(row.OrgID, func() error { return view.Guard().Isolate(gate.RequestWork, row.Key(), step) })
 
 		// Do returns ErrPending if the work is slow and continues in the background, or if it skipped the work because of an
 		// earlier slow one for the organization. A request that was skipped is still pending in the next iteration.

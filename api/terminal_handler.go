@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/panics"
 )
 
 const (
@@ -96,7 +97,7 @@ func relayTerminal(c *call, view *state.View, at scope) (any, error) {
 		finalStatus.Text = err.Error()
 		finalStatus.Kind, _ = model.KindOf(err)
 	} else {
-		t := &terminal{socket: socket, session: session, unshown: make(chan struct{}, maxUnshown)}
+		t := &terminal{socket: socket, session: session, guard: view.Guard(), unshown: make(chan struct{}, maxUnshown)}
 		finalStatus = t.run(ctx, &wg, account, size)
 	}
 
@@ -112,6 +113,7 @@ func relayTerminal(c *call, view *state.View, at scope) (any, error) {
 type terminal struct {
 	socket  *websocket.Conn
 	session *hostSession
+	guard   *panics.Guard
 	unshown chan struct{} // has an element for each message that the page has not confirmed
 }
 
@@ -142,7 +144,7 @@ func (t *terminal) run(ctx context.Context, wg *sync.WaitGroup, account string, 
 
 	wg.Go(func() {
 		defer t.session.Close()
-		t.relayInput(ctx, sh)
+		t.guard.Run(func() { t.relayInput(ctx, sh) })
 	})
 
 	t.relayOutput(ctx, open, sh.output)

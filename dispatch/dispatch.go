@@ -22,6 +22,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/panics"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -176,7 +177,9 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	start := func(name string, fn func(ctx context.Context) error) {
 		wg.Go(func() {
-			if err := fn(ctx); err != nil && ctx.Err() == nil {
+			var err error
+			d.guard().Supervise(ctx, func() { err = fn(ctx) })
+			if err != nil && ctx.Err() == nil {
 				d.log.Error("dispatch failed", "part", name, "error", err)
 				cancel(err)
 			}
@@ -203,6 +206,8 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 
 	return nil
 }
+
+func (d *Dispatcher) guard() *panics.Guard { return d.cfg.Store.Local().Guard() }
 
 // runLinks keeps the leader connected to every message broker, by running one runLink goroutine for each broker that
 // Config.Hubs returns. It polls the list every HubsInterval, so it follows nodes that join or leave the cluster. When

@@ -121,7 +121,7 @@ func (d *Dispatcher) runAnswers(ctx context.Context) error {
 	for ctx.Err() == nil {
 		taken := d.answers.take()
 		for orgID, batch := range taken {
-			d.recordAnswers(ctx, orgID, batch.answers)
+			d.guard().Run(func() { d.recordAnswers(ctx, orgID, batch.answers) })
 			close(batch.done)
 		}
 

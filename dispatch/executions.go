@@ -111,7 +111,7 @@ func (d *Dispatcher) runReports(ctx context.Context) error {
 	for ctx.Err() == nil {
 		taken := d.reports.take()
 		for orgID, reports := range taken {
-			d.recordReports(ctx, orgID, reports)
+			d.guard().Run(func() { d.recordReports(ctx, orgID, reports) })
 		}
 
 		if len(taken) == 0 {
@@ -293,7 +293,7 @@ func (d *Dispatcher) offerDue(
 		kill := agents.IsKilled(view, exec)
 		if !now.Before(retry.next) || kill != retry.cancel {
 			// A repeated offer goes to all brokers, in case the agent has moved.
-			d.sendOffer(ctx, exec, kill, retry.wait > 0)
+			view.Guard().Visit("offer execution", exec.ID, func() { d.sendOffer(ctx, exec, kill, retry.wait > 0) })
 			retry.wait = min(2*max(retry.wait, d.cfg.MinBackoff), d.cfg.Heartbeat)
 			retry.cancel = kill
 			retry.next = now.Add(retry.wait)

@@ -21,6 +21,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/panics"
 )
 
 // link is an open connection to a hub.
@@ -174,6 +175,14 @@ func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) err
 			return d.enqueueMessage(ctx, log, m, d.senderOf(m), lane, func() error { return d.onEnroll(ctx, l, m) })
 		}},
 	} {
+		take := func(ctx context.Context, m bus.Delivery) (withinLimit bool) {
+			if !d.guard().Run(func() { withinLimit = q.take(ctx, m) }) {
+				d.settle(ctx, log, m, nil, func() {}) // or the broker would deliver it to every leader
+			}
+
+			return withinLimit
+		}
+
 		group.Go(func() error {
 			deliveries, err := l.session.Consume(ctx, q.name, d.cfg.Limits.FetchedMessages+sparePrefetch)
 			if err != nil {
@@ -181,8 +190,8 @@ func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) err
 			}
 
 			for m := range deliveries {
-				if !q.take(ctx, m) {
-					d.divert(ctx, l, m, q.take)
+				if !take(ctx, m) {
+					d.divert(ctx, l, m, take)
 				}
 			}
 
@@ -239,7 +248,8 @@ func (d *Dispatcher) enqueueMessage(
 		return false
 	}
 
-	if d.work.add(ctx, from, key, len(m.Body), func(done func()) { d.settle(ctx, log, m, work(), done) }) {
+	handle := func(done func()) { d.settle(ctx, log, m, d.guard().Try(work), done) }
+	if d.work.add(ctx, from, key, len(m.Body), handle) {
 		return true
 	}
 
@@ -612,7 +622,10 @@ func (d *Dispatcher) commitMessage(
 		return nil
 	}
 
-	if err = fmt.Errorf("record %s: %w", what, err); isTransient(err) {
+	// The fallback omits the details that may have caused a panic.
+	err = fmt.Errorf("record %s: %w", what, err)
+	mayAvoidPanic := panics.Is(err) && recordOutcome != nil
+	if isTransient(err) && !mayAvoidPanic {
 		return err
 	}
 

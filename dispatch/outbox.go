@@ -154,10 +154,12 @@ func (d *Dispatcher) hostsWithoutOrder(r *state.View) []string {
 	var hosts []string
 	if fewerAgentsThanChanges(r) {
 		for _, id := range state.Keys[model.Agent](r, model.AllAgents) {
-			a, ok := state.Get[model.Agent](r, id)
-			if ok && len(state.List[model.Change](r, model.OpenChangesOf(a.HostID))) > 0 && d.isReadyForOrder(r, a) {
-				hosts = append(hosts, a.HostID)
-			}
+			r.Guard().Visit("find next order", id, func() {
+				a, ok := state.Get[model.Agent](r, id)
+				if ok && len(state.List[model.Change](r, model.OpenChangesOf(a.HostID))) > 0 && d.isReadyForOrder(r, a) {
+					hosts = append(hosts, a.HostID)
+				}
+			})
 		}
 
 		return hosts
@@ -171,9 +173,11 @@ func (d *Dispatcher) hostsWithoutOrder(r *state.View) []string {
 		}
 
 		seen[c.HostID] = true
-		if a, ok := state.Find[model.Agent](r, model.AgentOfHost(c.HostID)); ok && d.isReadyForOrder(r, a) {
-			hosts = append(hosts, c.HostID)
-		}
+		r.Guard().Visit("find next order", c.HostID, func() {
+			if a, ok := state.Find[model.Agent](r, model.AgentOfHost(c.HostID)); ok && d.isReadyForOrder(r, a) {
+				hosts = append(hosts, c.HostID)
+			}
+		})
 	}
 
 	return hosts
@@ -286,23 +290,25 @@ func (o *outbox) sendDue(ctx context.Context, view *state.View) time.Time {
 	open := map[string]bool{}
 	for _, order := range state.List[model.Order](view, model.OpenOrders) {
 		open[order.ID] = true
-		if o.awaitsSync(view, order.AgentID) {
-			continue // the agent may have finished the order before the restore
-		}
+		view.Guard().Visit("send order", order.ID, func() {
+			if o.awaitsSync(view, order.AgentID) {
+				return // the agent may have finished the order before the restore
+			}
 
-		// Two machines run this agent, and the order would reach only one of them.
-		if o.d.isCopied(view, order.AgentID) {
-			continue // the other machine may have started the order
-		}
+			// Two machines run this agent, and the order would reach only one of them.
+			if o.d.isCopied(view, order.AgentID) {
+				return // the other machine may have started the order
+			}
 
-		// No new work starts in a suspended organization. Cancellations, and orders to which the agent has already replied,
-		// are still sent.
-		if !order.Answered && !order.Cancel && lookup.Suspended(view, order.OrgID) {
-			delete(o.attempts, order.ID) // so that it is sent as soon as the organization is resumed
-			continue
-		}
+			// No new work starts in a suspended organization. Cancellations, and orders to which the agent has already replied,
+			// are still sent.
+			if !order.Answered && !order.Cancel && lookup.Suspended(view, order.OrgID) {
+				delete(o.attempts, order.ID) // so that it is sent as soon as the organization is resumed
+				return
+			}
 
-		next = earliest(next, o.sendIfDue(ctx, view, order, resend[order.AgentID], now))
+			next = earliest(next, o.sendIfDue(ctx, view, order, resend[order.AgentID], now))
+		})
 	}
 
 	// Forget the retry state of orders that have ended.
@@ -353,7 +359,7 @@ func (o *outbox) publishAsync(ctx context.Context, id string, publish func()) {
 		}()
 		select {
 		case o.slots <- struct{}{}:
-			publish()
+			o.d.guard().Run(publish)
 			<-o.slots
 		case <-ctx.Done():
 		}
@@ -399,7 +405,11 @@ func (o *outbox) publish(ctx context.Context, view *state.View, order *model.Ord
 		return
 	}
 
-	body, err := o.d.encodeOrder(view, order)
+	var body []byte
+	err := view.Guard().Try(func() (err error) {
+		body, err = o.d.encodeOrder(view, order)
+		return err
+	})
 	if err != nil {
 		log.Error("cannot encode an order", "error", err)
 		o.failOrder(ctx, log, order)

@@ -100,7 +100,7 @@ func (ps *policies) listDue(view *state.View, heard map[string]wire.Presence) ma
 
 		if p == nil {
 			p = &policy{message: wire.Policy{Agent: id}}
-			if !builder.build(p) {
+			if !builder.buildIsolated(p) {
 				continue
 			}
 
@@ -151,7 +151,7 @@ func (ps *policies) rebuildChanged(builder policyBuilder) map[string]policy {
 		}
 
 		oldDigest := p.message.Digest
-		if !builder.build(p) {
+		if !builder.buildIsolated(p) {
 			delete(ps.known, id)
 		} else if p.message.Digest != oldDigest {
 			changed[id] = *p
@@ -184,7 +184,7 @@ func (d *Dispatcher) runPolicies(ctx context.Context) error {
 			}
 
 			sending.Go(func() error {
-				d.sendPolicy(ctx, view, p)
+				view.Guard().Visit("send policy", id, func() { d.sendPolicy(ctx, view, p) })
 				return nil
 			})
 		}
@@ -231,6 +231,13 @@ type applicationRules struct {
 	groups   []wire.RuleGroup
 	digest   string
 	enforces bool
+}
+
+// buildIsolated is like build, but also returns false after a panic. The agent then keeps the policy that it has, and
+// a later heartbeat causes another attempt.
+func (b policyBuilder) buildIsolated(p *policy) (ok bool) {
+	b.view.Guard().Visit("build policy", p.message.Agent, func() { ok = b.build(p) })
+	return ok
 }
 
 // build recomputes in place an agent's policy, which says which drift (manual changes to the machine) the agent

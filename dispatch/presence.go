@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/panics"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -366,7 +367,7 @@ func (d *Dispatcher) flushTransitions(ctx context.Context) {
 // split in half recursively. Only temporary errors are returned, and part of the batch may have been recorded by then.
 func (d *Dispatcher) recordTransitions(ctx context.Context, ts []agents.Transition) error {
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return agents.RecordPresence(tx, ts) })
-	if err == nil || isTransient(err) {
+	if err == nil || (isTransient(err) && !panics.Is(err)) {
 		return err
 	}
 
@@ -393,12 +394,14 @@ func newTransitions(r state.Reader, ts []agents.Transition) []agents.Transition 
 	return out
 }
 
-func agentsUp(r state.Reader) []string {
+func agentsUp(r *state.View) []string {
 	var up []string
 	for _, id := range state.Keys[model.Agent](r, model.AllAgents) {
-		if p, ok := state.Get[model.Presence](r, id); ok && p.Up {
-			up = append(up, id)
-		}
+		r.Guard().Visit("read presence", id, func() {
+			if p, ok := state.Get[model.Presence](r, id); ok && p.Up {
+				up = append(up, id)
+			}
+		})
 	}
 
 	return up

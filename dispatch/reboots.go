@@ -25,11 +25,14 @@ func (d *Dispatcher) runReboots(ctx context.Context) error {
 		}
 
 		for _, o := range state.List[model.Order](view, model.OpenOrders) {
-			if !agents.RebootOverdue(view, o) {
-				continue
-			}
+			err := view.Guard().Isolate("expire reboot", o.ID, func() error {
+				if !agents.RebootOverdue(view, o) {
+					return nil
+				}
 
-			if err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return agents.ExpireReboot(tx, o.ID) }); err != nil {
+				return d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return agents.ExpireReboot(tx, o.ID) })
+			})
+			if err != nil {
 				d.log.Debug("overdue reboot not closed yet", "order", o.ID, "error", err)
 			}
 		}

@@ -54,7 +54,7 @@ func (d *Dispatcher) onRepeats(ctx context.Context, l *link, data []byte) error 
 
 		// The age of the connection is the only field that differs between repeats.
 		hb.Age = repeat.Age
-		d.followHeartbeat(ctx, l, agent, hb)
+		d.guard().Visit("follow heartbeat", agent.ID, func() { d.followHeartbeat(ctx, l, agent, hb) })
 	}
 
 	if len(unknown) == 0 {

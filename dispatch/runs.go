@@ -161,7 +161,7 @@ func (s *runSender) send(ctx context.Context, view *state.View, due []runRequest
 		group.Go(func() (failed error) {
 			// Keep going after a failure. The other requests are for other agents.
 			for r := range requests {
-				if err := s.sendRequest(ctx, view, r); err != nil {
+				if err := view.Guard().Try(func() error { return s.sendRequest(ctx, view, r) }); err != nil {
 					failed = err
 				}
 			}

@@ -15,8 +15,13 @@ import (
 // restored, the cluster may have forgotten orders that an agent has received, and the sync state lists them. A restore
 // starts a new epoch, and the epoch never changes during a term, so this runs only once.
 func (o *outbox) findOutOfSync() {
-	for _, id := range agents.OutOfSync(o.d.cfg.Store.Local()) {
-		o.outOfSync[id] = &attempt{wait: o.d.cfg.MinBackoff}
+	view := o.d.cfg.Store.Local()
+	for _, id := range state.Keys[model.Agent](view, model.AllAgents) {
+		isInSync := false
+		view.Guard().Run(func() { isInSync = agents.AgentInSync(view, id) })
+		if !isInSync {
+			o.outOfSync[id] = &attempt{wait: o.d.cfg.MinBackoff}
+		}
 	}
 
 	if n := len(o.outOfSync); n > 0 {
@@ -30,10 +35,14 @@ func (o *outbox) findOutOfSync() {
 func (o *outbox) requestSyncStates(
 	ctx context.Context, view *state.View, due map[string]bool, now, next time.Time,
 ) time.Time {
+	request := func(id string) {
+		view.Guard().Visit("request sync state", id, func() { o.requestSyncState(ctx, view, id, now) })
+	}
+
 	for id := range due {
 		if a := o.outOfSync[id]; a != nil {
 			a.wait = o.d.cfg.MinBackoff
-			o.requestSyncState(ctx, view, id, now)
+			request(id)
 		}
 	}
 
@@ -42,7 +51,7 @@ func (o *outbox) requestSyncStates(
 		o.nextSync = now.Add(offlineBackoffFactor * o.d.cfg.MaxBackoff)
 		for id, a := range o.outOfSync {
 			if !now.Before(a.next) {
-				o.requestSyncState(ctx, view, id, now)
+				request(id)
 			} else if a.next.Before(o.nextSync) {
 				o.nextSync = a.next
 			}

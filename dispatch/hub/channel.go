@@ -64,11 +64,15 @@ func (ch *channel) fail(id methodID, e *amqpError) error {
 
 	ch.closing = true
 	ch.dropIncoming()
-	ch.conn.hub.mu.Lock()
-	ch.conn.hub.dropChannel(ch)
-	ch.conn.hub.mu.Unlock()
+	ch.leaveHub()
 	ch.send(channelClose.begin().short(e.code).shortstr(e.Error()).short(id.class()).short(id.method()))
 	return nil
+}
+
+func (ch *channel) leaveHub() {
+	ch.conn.hub.mu.Lock()
+	defer ch.conn.hub.mu.Unlock()
+	ch.conn.hub.dropChannel(ch)
 }
 
 func (ch *channel) dropIncoming() {

@@ -96,7 +96,9 @@ func (c *conn) run(ctx context.Context) {
 	}
 }
 
-func (c *conn) startAndLoop(ctx context.Context) error {
+func (c *conn) startAndLoop(ctx context.Context) (err error) {
+	defer c.hub.cfg.Guard.Catch(&err)
+
 	if err := c.start(ctx); err != nil {
 		return err
 	}
@@ -118,7 +120,7 @@ func (c *conn) start(ctx context.Context) error {
 		return err
 	}
 
-	if err := c.readProtocolHeader(ctx); err != nil {
+	if err := c.hub.cfg.Guard.Try(func() error { return c.readProtocolHeader(ctx) }); err != nil {
 		close(c.writerDone) // there is no writer
 		return err
 	}

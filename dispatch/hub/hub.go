@@ -21,6 +21,7 @@ import (
 
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/panics"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -40,6 +41,7 @@ type Fault func(exchange, key string) []time.Duration
 type Config struct {
 	Auth      Authenticator // required for Serve, unless it is for streams only
 	Log       *slog.Logger  // nil disables it
+	Guard     *panics.Guard // lets a panic end only its connection; may be nil
 	Heartbeat time.Duration // 15 s; a peer that is silent for two intervals counts as dead
 	// HandshakeTimeout limits the wait for a peer's first bytes, and separately the time from getting a login slot until
 	// connection.open. The wait for that slot may take half as long. The default is 10 seconds.

@@ -32,16 +32,17 @@ func newSendBuffer() *sendBuffer {
 
 // add calls f to append data.
 func (s *sendBuffer) add(f func(b []byte) []byte) {
+	defer sleep.Wake(s.wake)
+
 	s.mu.Lock()
+	defer s.mu.Unlock()
+
 	if !s.closed {
 		before := len(s.buf)
 		s.buf = f(s.buf)
 		s.hold(len(s.buf) - before)
 		s.added += len(s.buf) - before
 	}
-
-	s.mu.Unlock()
-	sleep.Wake(s.wake)
 }
 
 // hold charges n bytes to the payer, or releases them if n is negative. The caller holds s.mu.

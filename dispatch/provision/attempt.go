@@ -70,7 +70,11 @@ func (j *job) attempt(ctx context.Context, view *state.View, w *model.MachineWor
 		j.progress.report(string(step), text)
 	}
 
-	res, err := a.do(ctx)
+	var res result
+	err = view.Guard().Try(func() (err error) {
+		res, err = a.do(ctx)
+		return err
+	})
 	if err == nil {
 		return res
 	}

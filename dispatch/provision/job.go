@@ -47,6 +47,10 @@ func (j *job) run(ctx context.Context) {
 	defer wg.Wait()
 	defer j.cancel()
 	wg.Go(func() { j.commitProgress(ctx) })
+	j.supervise(ctx, j.takeSteps)
+}
+
+func (j *job) takeSteps(ctx context.Context) {
 	for ctx.Err() == nil {
 		ws := state.NewWatchSet()
 		view := j.cfg.Store.Local().Watched(ws)
@@ -113,12 +117,14 @@ func (j *job) step(ctx context.Context, platformID string) {
 		return
 	}
 
+	release = sync.OnceFunc(release)
+	defer release()
+
 	// Waiting for the slot may have taken a while, so read the work again.
 	ws := state.NewWatchSet()
 	view := j.cfg.Store.Local()
 	work, ok := j.work(view.Watched(ws))
 	if !ok || work.Failed || lookup.Suspended(view, work.OrgID) {
-		release()
 		return
 	}
 

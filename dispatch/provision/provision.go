@@ -80,13 +80,15 @@ func (d *Duty) Run(ctx context.Context) error {
 	ctx, d.stop = context.WithCancelCause(ctx)
 	defer d.stop(nil)
 
-	d.wg.Go(func() { d.watchPlaces(ctx) })
-	d.wg.Go(func() { d.followHypervisors(ctx) })
-	for ctx.Err() == nil {
-		ws := state.NewWatchSet()
-		d.assignJobs(ctx, d.cfg.Store.Local().Watched(ws))
-		wait(ctx, ws, d.ended, time.Time{})
-	}
+	d.startLoop(ctx, d.watchPlaces)
+	d.startLoop(ctx, d.followHypervisors)
+	d.startLoop(ctx, func(ctx context.Context) {
+		for ctx.Err() == nil {
+			ws := state.NewWatchSet()
+			d.assignJobs(ctx, d.cfg.Store.Local().Watched(ws))
+			wait(ctx, ws, d.ended, time.Time{})
+		}
+	})
 
 	d.wg.Wait()
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
@@ -94,6 +96,21 @@ func (d *Duty) Run(ctx context.Context) error {
 	}
 
 	return nil
+}
+
+// startLoop runs a loop in a goroutine that Run waits for.
+func (d *Duty) startLoop(ctx context.Context, loop func(context.Context)) {
+	d.wg.Go(func() { d.supervise(ctx, loop) })
+}
+
+// supervise runs a loop, and restarts it after a panic. The context of the failed run ends, and so does whatever the
+// run has started.
+func (d *Duty) supervise(ctx context.Context, loop func(context.Context)) {
+	d.cfg.Store.Local().Guard().Supervise(ctx, func() {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		loop(ctx)
+	})
 }
 
 // assignJobs starts a job (a goroutine that calls the machine's driver) for each machine that has open or failed work

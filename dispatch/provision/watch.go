@@ -59,7 +59,7 @@ func (d *Duty) watchPlaces(ctx context.Context) {
 
 			// A machine keeps its place, so look it up only once.
 			if !ok {
-				key, ok = d.placeOf(view, machine)
+				view.Guard().Visit("find place of machine", machine.ID, func() { key, ok = d.placeOf(view, machine) })
 			}
 
 			// The machine's driver cannot be determined right now, so try again in the next round.
@@ -118,8 +118,8 @@ func (d *Duty) regroup(ctx context.Context, places map[placeKey]*place, groups m
 		ctx, cancel := context.WithCancel(ctx)
 		p := &place{Duty: d, cancel: cancel, changed: make(chan struct{}, 1), hosts: hosts, stale: map[string]bool{}}
 		places[key] = p
-		d.wg.Go(func() { p.watch(ctx, key) })
-		d.wg.Go(func() { p.observe(ctx) })
+		d.startLoop(ctx, func(ctx context.Context) { p.watch(ctx, key) })
+		d.startLoop(ctx, p.observe)
 	}
 }
 
@@ -212,7 +212,7 @@ func (p *place) subscribe(ctx context.Context) error {
 		return err
 	}
 
-	p.wg.Go(func() {
+	p.startLoop(ctx, func(ctx context.Context) {
 		for ; ctx.Err() == nil; sleep.For(ctx, listInterval) {
 			p.compare(ctx)
 		}
@@ -291,8 +291,10 @@ func (p *place) observe(ctx context.Context) {
 // refresh asks the driver for the status of the machine with an id, and commits it. It does nothing if the host no
 // longer has that machine. It returns Conflict while a job works on the machine, because the job records the status
 // itself, and errAwaitsList if retrying with the same settings is pointless.
-func (p *place) refresh(ctx context.Context, id, hostID string) error {
+func (p *place) refresh(ctx context.Context, id, hostID string) (err error) {
 	view := p.cfg.Store.Local()
+	defer view.Guard().Catch(&err)
+
 	instance, ok := state.Get[model.MachineRow](view, hostID)
 	if !ok || instance.ID != id {
 		return nil

@@ -86,7 +86,9 @@ func runRound(
 
 		// A slow workflow continues in the background, and Do returns limits.ErrPending for its organization until it has
 		// finished.
-		err := slow.Do(organizationOf(view, id), func() error { return runOne(ctx, cfg, id) })
+		err := slow.Do(organizationOf(view, id), func() error {
+			return view.Guard().Isolate(workflow.DueWork, id, func() error { return runOne(ctx, cfg, id) })
+		})
 		switch {
 		case ctx.Err() != nil:
 			return next, true, nil //nolint:nilerr // Run notices that ctx has ended

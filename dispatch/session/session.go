@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/panics"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -114,13 +115,13 @@ func (s *session) run(stream net.Conn) {
 	drained := make(chan struct{})
 	wg.Go(func() {
 		defer close(drained)
-		s.copyOutput()
+		s.endOnPanic(s.copyOutput)
 	})
 
-	wg.Go(s.copyInput)
+	wg.Go(func() { s.endOnPanic(s.copyInput) })
 
 	// watch blocks until the session has ended.
-	s.watch()
+	s.endOnPanic(s.watch)
 
 	// The session has ended. Telling the machine may block or fail, which is harmless because closing the stream ends its
 	// side too. Wait briefly, so that the machine's last output still reaches the recording.
@@ -133,11 +134,18 @@ func (s *session) run(stream net.Conn) {
 
 	_ = stream.Close() // nothing more is to be sent
 	wg.Wait()
-	if err := errors.Join(s.write(s.caster.lastLines()), s.file.Close()); err != nil {
+	writeErr := s.relay.guard().Try(func() error { return s.write(s.caster.lastLines()) })
+	if err := errors.Join(writeErr, s.file.Close()); err != nil {
 		s.relay.cfg.Log.Error("a recording may be incomplete", "session", s.row.ID, "error", err)
 	}
 
 	s.relay.markClosed(context.Background(), s.row.ID, s.Reason())
+}
+
+func (s *session) endOnPanic(work func()) {
+	if !s.relay.guard().Run(work) {
+		s.end(panics.ErrRecovered)
+	}
 }
 
 // endFrame returns the kind of frame that tells the machine about the end of a session. Programs are only terminated if

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/panics"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -48,6 +49,8 @@ func (r *Relay) Run(ctx context.Context, ln net.Listener) {
 	})
 }
 
+func (r *Relay) guard() *panics.Guard { return r.cfg.Store.Local().Guard() }
+
 // repeat calls work every upkeepInterval until ctx ends. Reading a row that cannot be decrypted panics, so repeat
 // recovers from that, logs it, and continues with the next call.
 func (r *Relay) repeat(ctx context.Context, work func(context.Context)) {
@@ -59,7 +62,7 @@ func (r *Relay) repeat(ctx context.Context, work func(context.Context)) {
 	}
 
 	for sleep.For(ctx, upkeepInterval) {
-		if err := once(); err != nil {
+		if err := r.guard().Try(once); err != nil {
 			r.cfg.Log.Warn("a session cannot be read", "error", err)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/panics"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -43,6 +44,7 @@ type Config struct {
 	// Endpoints returns the addresses and the CA of a wire.StreamRequest, or why agents cannot dial this cluster.
 	Endpoints func() (addresses []string, ca string, err error)
 	Limits    limits.Limits
+	Guard     *panics.Guard // lets a panic fail only its stream; may be nil
 }
 
 // Switch connects the callers of Open with the agents that dial in. Each node has one. It is safe for concurrent use.
@@ -153,7 +155,7 @@ func (s *Switch) await(ctx context.Context, hostID string, req wire.StreamReques
 
 	// The request travels through the leader, and the agent's response only says whether it has accepted the request.
 	answered := make(chan error, 1)
-	go func() { answered <- s.ask(ctx, hostID, req) }()
+	go func() { answered <- s.cfg.Guard.Try(func() error { return s.ask(ctx, hostID, req) }) }()
 	var err error
 	select {
 	case conn := <-waiter.conn:
@@ -243,7 +245,7 @@ func (s *Switch) ServePeers(ctx context.Context, ln net.Listener) error {
 		}
 
 		go func() {
-			if s.accept(ctx, conn, false) != nil {
+			if s.cfg.Guard.Try(func() error { return s.accept(ctx, conn, false) }) != nil {
 				_ = conn.Close() // the agent reports the failure
 			}
 		}()

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/panics"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -163,7 +164,7 @@ func (d *Duty) sendDue(ctx context.Context) (pause time.Duration, ws *state.Watc
 	due = d.inFairOrder(due)
 	for i := range due {
 		// Keep the shortest wait. A zero next means that nothing is scheduled.
-		if wait := d.start(ctx, &due[i], view.Now()); wait > 0 && (next == 0 || wait < next) {
+		if wait := d.start(ctx, view.Guard(), &due[i], view.Now()); wait > 0 && (next == 0 || wait < next) {
 			next = wait
 		}
 	}
@@ -207,7 +208,7 @@ func (d *Duty) inFairOrder(due []notify.Message) []notify.Message {
 //
 // A notification channel gets at most one message per channelInterval, except for test notices. If that holds the
 // message back, start returns the remaining time. In all other cases it returns 0.
-func (d *Duty) start(ctx context.Context, m *notify.Message, now time.Time) (wait time.Duration) {
+func (d *Duty) start(ctx context.Context, guard *panics.Guard, m *notify.Message, now time.Time) (wait time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
@@ -236,7 +237,13 @@ func (d *Duty) start(ctx context.Context, m *notify.Message, now time.Time) (wai
 	d.perTarget[m.OrgID()]++
 	d.wg.Go(func() {
 		defer d.finish(m)
-		d.deliver(ctx, m)
+
+		// If the commit fails, the message stays queued and is sent again. That is expected, and not logged, if this node is
+		// no longer the leader (ErrFenced) or the cluster is unavailable.
+		err := guard.Isolate(notify.DeliveryWork, m.HookID, func() error { return d.deliver(ctx, guard, m) })
+		if err != nil && ctx.Err() == nil && !errors.Is(err, state.ErrFenced) && model.CodeOf(err) != model.Unavailable {
+			d.cfg.Log.Error("a delivery was not recorded and will be repeated", "message", m.ID, "error", err)
+		}
 	})
 
 	return 0
@@ -280,15 +287,19 @@ func (d *Duty) attempt(ctx context.Context, m *notify.Message) model.DeliveryRec
 // deliver makes one attempt to send a message to a webhook or a notification channel, and commits the outcome, which
 // schedules a retry after a failure. An attempt that fails because this node stopped being the leader is not recorded:
 // the next leader repeats it with the same id.
-func (d *Duty) deliver(ctx context.Context, m *notify.Message) {
+func (d *Duty) deliver(ctx context.Context, guard *panics.Guard, m *notify.Message) error {
 	actor := "webhooks"
 	if m.Webhook == nil {
 		actor = "notifications"
 	}
 
-	rec := d.attempt(ctx, m)
+	var rec model.DeliveryRecord
+	if !guard.Run(func() { rec = d.attempt(ctx, m) }) {
+		rec.Error = panics.ErrRecovered.Error()
+	}
+
 	if ctx.Err() != nil && rec.Error != "" {
-		return
+		return nil
 	}
 
 	if d.cfg.Observer != nil {
@@ -297,14 +308,8 @@ func (d *Duty) deliver(ctx context.Context, m *notify.Message) {
 
 	// The jitter spreads out retries. Choose it here, so that every run of the transaction uses the same value.
 	jitter := rand.Float64()
-	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
+	return d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		tx.SetActor(actor)
 		return notify.RecordAttempt(tx, m, rec, jitter)
 	})
-
-	// If the commit fails, the message stays queued and is sent again. That is expected, and not logged, if this node is
-	// no longer the leader (ErrFenced) or the cluster is unavailable.
-	if err != nil && ctx.Err() == nil && !errors.Is(err, state.ErrFenced) && model.CodeOf(err) != model.Unavailable {
-		d.cfg.Log.Error("a delivery was not recorded and will be repeated", "message", m.ID, "error", err)
-	}
 }

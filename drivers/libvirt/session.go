@@ -7,11 +7,13 @@ import (
 	"errors"
 	"io"
 	"os"
+	"sync"
 	"time"
 
 	virt "github.com/digitalocean/go-libvirt"
 
 	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // connectTimeout bounds the time until the daemon's first response.
@@ -209,18 +211,19 @@ func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 // timeout. After limit it stops reporting, so that the timeout can end work that hangs.
 func (s *session) withHeartbeat(step drivers.Step, text string, limit time.Duration, work func() error) error {
 	s.call.Report(step, text)
-	done := make(chan error)
-	go func() { done <- work() }()
-	tick := time.Tick(10 * time.Second)
-	end := time.After(limit)
-	for {
-		select {
-		case err := <-done:
-			return err
-		case <-tick:
+
+	var wg sync.WaitGroup
+	defer wg.Wait()
+
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+
+	wg.Go(func() {
+		for sleep.For(ctx, 10*time.Second) {
 			s.call.Report(step, text)
-		case <-end:
-			return <-done
 		}
-	}
+	})
+
+	// The work stays in this goroutine, where the caller recovers from its panics.
+	return work()
 }

@@ -78,10 +78,14 @@ func (s *Service) serveDHCP(ctx context.Context, conn net.PacketConn) error {
 			continue
 		}
 
-		reply := proxyReply(packet[:n], s.cfg.Address, direct)
+		var reply *dhcpv4.DHCPv4
+		if !s.cfg.Guard.Run(func() { reply = proxyReply(packet[:n], s.cfg.Address, direct) }) {
+			continue
+		}
+
 		switch {
 		case reply == nil:
-			s.reportUnsupported(ctx, packet[:n])
+			s.cfg.Guard.Run(func() { s.reportUnsupported(ctx, packet[:n]) })
 			continue
 		case direct:
 		case reply.GatewayIPAddr.IsUnspecified():
@@ -118,7 +122,7 @@ func (s *Service) reportUnsupported(ctx context.Context, packet []byte) {
 
 		firmware := fmt.Sprintf("%s (DHCP architecture %d)", arch, uint16(arch))
 		s.cfg.Log.Debug("a machine boots with unsupported firmware", "mac", mac, "firmware", firmware)
-		if err := s.cfg.Unsupported(ctx, mac, firmware); err != nil {
+		if err := s.cfg.Guard.Try(func() error { return s.cfg.Unsupported(ctx, mac, firmware) }); err != nil {
 			s.cfg.Log.Warn("a machine's unsupported firmware was not recorded", "mac", mac, "error", err)
 		}
 	}()

@@ -22,6 +22,7 @@ import (
 	"github.com/pin/tftp/v3"
 
 	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/internal/panics"
 )
 
 // The builds of iPXE that firmware gets by TFTP.
@@ -79,6 +80,7 @@ type ServiceConfig struct {
 	// Unsupported receives the DHCP requests of firmware for which there is no boot file. It may be nil.
 	Unsupported func(ctx context.Context, mac, firmware string) error
 	Log         *slog.Logger
+	Guard       *panics.Guard // lets a panic fail only its request; may be nil
 }
 
 // Service answers machines that boot from the network. It keeps nothing about them, so any number of nodes may serve
@@ -191,7 +193,9 @@ func (s *Service) handler() http.Handler {
 }
 
 // sendFile sends a build of iPXE by TFTP.
-func (s *Service) sendFile(name string, to io.ReaderFrom) error {
+func (s *Service) sendFile(name string, to io.ReaderFrom) (err error) {
+	defer s.cfg.Guard.Catch(&err)
+
 	name = strings.TrimSuffix(name, "\xff") // some firmware reads on into the end mark of the DHCP options
 	name = strings.TrimPrefix(name, "/")
 	if name != BIOSFile && name != UEFIFile {
@@ -253,7 +257,9 @@ func (s *Service) serveScript(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (s *Service) script(ctx context.Context, req drivers.BootRequest) ([]byte, error) {
+func (s *Service) script(ctx context.Context, req drivers.BootRequest) (_ []byte, err error) {
+	defer s.cfg.Guard.Catch(&err)
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	select {

@@ -82,13 +82,15 @@ func (cl *ChangeCleaner) Expire(ctx context.Context) (expired int, err error) {
 	cutoff := cl.now(view.Now()).Add(-cl.retention.Expiry)
 	var overdueIDs []string
 	for _, c := range state.List[model.Change](view, model.OpenChanges) {
-		if _, overdue := disconnectedSince(view, c, cutoff); overdue {
-			overdueIDs = append(overdueIDs, c.ID)
-		}
+		view.Guard().Visit("find overdue change", c.ID, func() {
+			if _, overdue := disconnectedSince(view, c, cutoff); overdue {
+				overdueIDs = append(overdueIDs, c.ID)
+			}
+		})
 	}
 
 	// The view may be stale by now, so each transaction checks its changes again.
-	for batch := range slices.Chunk(overdueIDs, expireBatch) {
+	err = view.Guard().IsolateBatches("expire change", overdueIDs, expireBatch, func(batch []string) error {
 		n := 0
 		err := cl.store.Update(ctx, func(tx *state.Tx) (err error) {
 			n, err = expireChanges(tx, batch, cutoff)
@@ -96,12 +98,10 @@ func (cl *ChangeCleaner) Expire(ctx context.Context) (expired int, err error) {
 		})
 
 		expired += n
-		if err != nil {
-			return expired, err
-		}
-	}
+		return err
+	})
 
-	return expired, nil
+	return expired, err
 }
 
 // expireChanges calls expireChange for each id, and returns how many changes expired.
@@ -200,27 +200,42 @@ func (cl *ChangeCleaner) DeleteOld(ctx context.Context) (deleted int, err error)
 	}
 
 	cutoff := cl.now(view.Now()).Add(-cl.retention.Age)
-	batch := changeBatch{store: cl.store}
 	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
-		for _, hostID := range state.Keys[model.HostRow](view, model.HostsOfOrganization(orgID)) {
-			if err := ctx.Err(); err != nil {
-				return batch.deleted, err
-			}
+		batch := changeBatch{store: cl.store}
+		err := view.Guard().Isolate("delete old changes", orgID, func() error {
+			return cl.deleteOldOf(ctx, view, orgID, cutoff, &batch)
+		})
 
-			// A change that we delete may be the only evidence that an earlier failure was fixed, so record that first.
-			work, failed := cl.deletable(view, hostID, cutoff)
-			if err := cl.markResolved(ctx, hostID, failed); err != nil {
-				return batch.deleted, err
-			}
-
-			if err := batch.add(ctx, work); err != nil {
-				return batch.deleted, err
-			}
+		deleted += batch.deleted
+		if err != nil {
+			return deleted, err
 		}
 	}
 
-	err = batch.flush(ctx)
-	return batch.deleted, err
+	return deleted, nil
+}
+
+// deleteOldOf is DeleteOld for one organization.
+func (cl *ChangeCleaner) deleteOldOf(
+	ctx context.Context, view *state.View, orgID string, cutoff time.Time, batch *changeBatch,
+) error {
+	for _, hostID := range state.Keys[model.HostRow](view, model.HostsOfOrganization(orgID)) {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		// A change that we delete may be the only evidence that an earlier failure was fixed, so record that first.
+		work, failed := cl.deletable(view, hostID, cutoff)
+		if err := cl.markResolved(ctx, hostID, failed); err != nil {
+			return err
+		}
+
+		if err := batch.add(ctx, work); err != nil {
+			return err
+		}
+	}
+
+	return batch.flush(ctx)
 }
 
 // changeBatch combines the cleanup work of several hosts into commits of about deleteBatch rows.

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/panics"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -64,7 +65,7 @@ func PlanFacts(ctx context.Context, s Store, slow *limits.Background) (err error
 
 	for orgID, hosts := range due {
 		if failure := slow.Do(orgID, func() error {
-			return planFactsOf(ctx, s, hosts)
+			return planFactsOf(ctx, s, view.Guard(), hosts)
 		}); !errors.Is(failure, limits.ErrPending) {
 			err = errors.Join(err, failure)
 		}
@@ -73,21 +74,28 @@ func PlanFacts(ctx context.Context, s Store, slow *limits.Background) (err error
 	return err
 }
 
-// planFactsOf runs planFacts for each host. If a host's changes do not fit a commit, it records that error instead.
-func planFactsOf(ctx context.Context, s state.Updater, hosts []string) error {
+// planFactsOf runs commitFacts for each host.
+func planFactsOf(ctx context.Context, s state.Updater, guard *panics.Guard, hosts []string) error {
 	for _, hostID := range hosts {
-		err := s.Update(ctx, func(tx *state.Tx) error { return planFacts(tx, hostID, nil) })
-		tooLarge := err
-		if model.CodeOf(err) == model.TooLarge {
-			err = s.Update(ctx, func(tx *state.Tx) error { return planFacts(tx, hostID, tooLarge) })
-		}
-
-		if err != nil {
+		if err := guard.Isolate("plan facts", hostID, func() error { return commitFacts(ctx, s, hostID) }); err != nil {
 			return fmt.Errorf("plan the facts of host %s: %w", hostID, err)
 		}
 	}
 
 	return nil
+}
+
+// commitFacts commits planFacts. If that panics, or the changes do not fit a commit, it records the error instead.
+func commitFacts(ctx context.Context, s state.Updater, hostID string) error {
+	err := s.Update(ctx, func(tx *state.Tx) error { return planFacts(tx, hostID, nil) })
+	switch {
+	case model.CodeOf(err) == model.TooLarge:
+		return s.Update(ctx, func(tx *state.Tx) error { return planFacts(tx, hostID, err) })
+	case panics.Is(err):
+		return errors.Join(err, s.Update(ctx, func(tx *state.Tx) error { return holdFactsAfterPanic(tx, hostID) }))
+	}
+
+	return err
 }
 
 // planFacts accepts what a host's machine has last reported, or puts the report in quarantine if it would deliver a new

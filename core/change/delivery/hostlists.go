@@ -19,6 +19,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/panics"
 	"github.com/muster-hq/muster/internal/sleep"
 	"github.com/muster-hq/muster/internal/slicesx"
 )
@@ -328,7 +329,9 @@ func (l *HostLister) Step(ctx context.Context) (err error) {
 		// ErrPending means that a slow check continues in the background, so that it does not delay other
 		// organizations.
 		if checkErr := l.slow.Do(id, func() error {
-			return l.check(ctx, view, id, orgState.(*listerState))
+			return view.Guard().Isolate("check host lists", id, func() error {
+				return l.check(ctx, view, id, orgState.(*listerState))
+			})
 		}); !errors.Is(checkErr, limits.ErrPending) {
 			err = errors.Join(err, checkErr)
 		}
@@ -377,7 +380,7 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 	}
 
 	for _, key := range due {
-		if err := l.update(ctx, key); err != nil {
+		if err := view.Guard().Isolate("update host list", key, func() error { return l.update(ctx, key) }); err != nil {
 			return fmt.Errorf("update the list of hosts %s: %w", key, err)
 		}
 	}
@@ -438,6 +441,10 @@ func (l *HostLister) update(ctx context.Context, key string) error {
 
 	if err == nil {
 		return nil
+	}
+
+	if panics.Is(err) {
+		return errors.Join(err, l.store.Update(ctx, func(tx *state.Tx) error { return reportHostList(tx, key, err.Error()) }))
 	}
 
 	switch model.CodeOf(err) {

@@ -472,7 +472,7 @@ func FollowFacts(ctx context.Context, store state.Updater, view *state.View, _ s
 		// Without this row, roles see the latest facts.
 		state.Delete[model.FactsRow](trial, id)
 		if !isSameMembership(membershipForFacts(revision.ViewOf(trial.Untracked(), id))) {
-			err = errors.Join(err, planFactsOf(ctx, store, []string{id}))
+			err = errors.Join(err, planFactsOf(ctx, store, view.Guard(), []string{id}))
 		}
 	}
 

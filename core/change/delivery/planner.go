@@ -94,18 +94,30 @@ func (e *Planner) Step(ctx context.Context) (hosts int, more bool, err error) {
 		return 0, false, err
 	}
 
+	const work = "run deferred plan"
+	guard := view.Guard()
 	visited := map[string]bool{} // by organization id
-	for _, key := range state.Keys[model.DeferredPlan](view, model.AllDeferredPlans) {
-		deferred, ok := state.Get[model.DeferredPlan](view, key)
-		if !ok || visited[deferred.OrgID] {
+	for _, deferred := range state.List[model.DeferredPlan](view, model.AllDeferredPlans) {
+		if visited[deferred.OrgID] {
 			continue
 		}
 
+		// Later plans must not overtake one that is postponed.
 		visited[deferred.OrgID] = true
+		key := deferred.Key()
+		if guard.IsPostponed(work, key) {
+			continue
+		}
+
+		more = true
 		var n int
-		err := e.slow.Do(deferred.OrgID, func() (err error) {
+		batch := func() (err error) {
 			n, err = e.batch(ctx, view, deferred)
 			return err
+		}
+
+		err := e.slow.Do(deferred.OrgID, func() error {
+			return guard.Isolate(work, key, func() error { return PauseOnPanic(ctx, e.store, guard, deferred.Rollout, batch) })
 		})
 		if errors.Is(err, limits.ErrPending) { // the batch is slow, and continues in the background
 			continue
@@ -117,7 +129,7 @@ func (e *Planner) Step(ctx context.Context) (hosts int, more bool, err error) {
 		}
 	}
 
-	return hosts, len(visited) > 0, nil
+	return hosts, more, nil
 }
 
 // batch commits the changes for the next hosts of a deferred plan, and returns how many hosts it planned. If the commit

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/panics"
 )
 
 // Limits of stored requests.
@@ -143,11 +144,26 @@ func IsDue(r state.Reader, row *model.StoredRequestRow) bool {
 		lookup.OrganizationExists(r, row.OrgID) && !lookup.Suspended(r, row.OrgID)
 }
 
+// RequestWork is the name under which a panics.Guard postpones a stored request. Pending omits such requests.
+const RequestWork = "run stored request"
+
 // Pending returns the open requests that are due to run or have expired, oldest first. idle is the time until the next
 // one will be, but no longer than most.
 func Pending(r state.Reader, most time.Duration) (rows []*model.StoredRequestRow, idle time.Duration) {
+	guard := state.Committed(r).Guard()
 	for _, row := range state.List[model.StoredRequestRow](r, model.OpenRequests) {
-		if now, _ := StateOf(r, row); !now.Open() || IsDue(r, row) {
+		isPending := false
+		guard.Visit(RequestWork, row.Key(), func() {
+			now, _ := StateOf(r, row)
+			isPending = !now.Open() || IsDue(r, row)
+		})
+
+		if guard.IsPostponed(RequestWork, row.Key()) {
+			most = min(most, panics.MinDelay)
+			continue
+		}
+
+		if isPending {
 			rows = append(rows, row)
 			continue
 		}

@@ -155,9 +155,15 @@ func (d *Deleter) Step(ctx context.Context) (more bool, err error) {
 		return false, err
 	}
 
+	part := func(id string, drop func(*state.Tx, *deletion)) error {
+		return view.Guard().Isolate("delete", id, func() error {
+			more = true
+			return d.part(ctx, drop)
+		})
+	}
+
 	for _, id := range state.Keys[model.OrganizationRow](view, model.AllDeleting) {
-		more = true
-		err := d.part(ctx, func(tx *state.Tx, del *deletion) {
+		err := part(id, func(tx *state.Tx, del *deletion) {
 			if o, ok := state.Get[model.OrganizationRow](tx, id); ok && o.Deleting != nil {
 				// Each call deletes a limited number of dependent rows. The organization's own row goes last.
 				tx.SetActor(o.Deleting.By)
@@ -170,8 +176,7 @@ func (d *Deleter) Step(ctx context.Context) (more bool, err error) {
 	}
 
 	for _, id := range state.Keys[model.EnvironmentRow](view, model.AllDeleting) {
-		more = true
-		err := d.part(ctx, func(tx *state.Tx, del *deletion) {
+		err := part(id, func(tx *state.Tx, del *deletion) {
 			if e, ok := state.Get[model.EnvironmentRow](tx, id); ok && e.Deleting != nil {
 				tx.SetActor(e.Deleting.By)
 				del.row(e.Table(), id)

@@ -494,7 +494,10 @@ func (c *compiled) expandOnce(
 // operating system and that the parameter values match their schemas.
 func (c *compiled) expand(
 	renderer *Renderer, app *model.ApplicationRow, vars, facts variables,
-) (*model.ApplicationRow, error) {
+) (_ *model.ApplicationRow, err error) {
+	// A panic fails the application on this host like a mistake in it, instead of the transaction with all its hosts.
+	defer state.CatchBug(renderer.r, &err)
+
 	if err := checkCompatibility(&app.Document, vars, facts); err != nil {
 		return nil, &model.ExpansionError{Part: "compatibility", Path: "compatibility", Err: err}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/panics"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -120,10 +121,13 @@ func (l organizationLoops) step(
 	}
 
 	start := time.Now()
-	idle, err = l.runner.stepOrganization(ctx, view.Watched(ws), orgID)
-	if state.Any[model.DeferredPlan](view, model.DeferredPlansOf(orgID)) {
-		pause = min(planningPauseFactor*time.Since(start), idle, maxPlanningPause)
-	}
+	idle = panics.MinDelay
+	view.Guard().Visit("advance rollouts", orgID, func() {
+		idle, err = l.runner.stepOrganization(ctx, view.Watched(ws), orgID)
+		if state.Any[model.DeferredPlan](view, model.DeferredPlansOf(orgID)) {
+			pause = min(planningPauseFactor*time.Since(start), idle, maxPlanningPause)
+		}
+	})
 
 	return idle, pause, err
 }

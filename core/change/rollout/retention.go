@@ -72,20 +72,29 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store delivery.Store) (deleted 
 		hasChanged := state.RangeChanged[model.RolloutRow](changed, orgRange) ||
 			state.RangeChanged[model.StagedRunRow](changed, orgRange) ||
 			state.RangeChanged[model.RevisionRow](changed, orgRange)
-		keep := maxRollouts
-		if size := state.StoredBytes(view, orgID); c.hasRoom(view, changed, orgID, size) {
-			stored[orgID] = size
-		} else {
-			keep = c.trimmedLimit(view, orgID)
+		const work = "delete old rollouts"
+		err := view.Guard().Isolate(work, orgID, func() (err error) {
+			keep := maxRollouts
+			if size := state.StoredBytes(view, orgID); c.hasRoom(view, changed, orgID, size) {
+				stored[orgID] = size
+			} else {
+				keep = c.trimmedLimit(view, orgID)
+			}
+
+			if isDue || hasChanged || keep < maxRollouts {
+				var n int
+				n, orgDue, err = c.deleteOldOf(ctx, store, view, orgID, keep)
+				deleted += n
+			}
+
+			return err
+		})
+		if err != nil {
+			return deleted, 0, err
 		}
 
-		if isDue || hasChanged || keep < maxRollouts {
-			var n int
-			n, orgDue, err = c.deleteOldOf(ctx, store, view, orgID, keep)
-			deleted += n
-			if err != nil {
-				return deleted, 0, err
-			}
+		if view.Guard().IsPostponed(work, orgID) {
+			orgDue = view.Now()
 		}
 
 		if !orgDue.IsZero() {

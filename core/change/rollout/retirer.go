@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"time"
 
 	"github.com/muster-hq/muster/core/change/delivery"
@@ -51,12 +52,32 @@ func (u *Retirer) Step(ctx context.Context, ws *state.WatchSet) (time.Duration, 
 
 	for _, departure := range u.updateTimers(view, ws) {
 		retire := func(tx *state.Tx) error { return retireEphemeral(tx, departure) }
-		if retireErr := u.Store.Update(ctx, retire); retireErr != nil {
+		retireErr := view.Guard().Isolate("retire host", departure.Host.ID, func() error {
+			return u.Store.Update(ctx, retire)
+		})
+		if retireErr != nil {
 			err = errors.Join(err, fmt.Errorf("host %s: %w", departure.Host.ID, retireErr))
 		}
 	}
 
 	return retirerInterval, err
+}
+
+// allDepartures returns the departures of all organizations, by host ID.
+func allDepartures(view *state.View) map[string]*agents.Departure {
+	orgIDs := map[string]bool{}
+	for _, agent := range state.List[model.Agent](view, model.EphemeralAgents) {
+		orgIDs[agent.OrgID] = true
+	}
+
+	all := map[string]*agents.Departure{}
+	for orgID := range orgIDs {
+		view.Guard().Visit("find departed hosts", orgID, func() {
+			maps.Copy(all, agents.Departures(view, model.EphemeralAgentsOf(orgID)))
+		})
+	}
+
+	return all
 }
 
 // updateTimers returns the departures that are due. Any reason not to retire a host restarts its timer, so that agents
@@ -75,7 +96,7 @@ func (u *Retirer) updateTimers(view *state.View, ws *state.WatchSet) (due []*age
 		return nil
 	}
 
-	for _, departure := range agents.Departures(view, model.EphemeralAgents) {
+	for _, departure := range allDepartures(view) {
 		if departure.MayBeOutage {
 			continue
 		}

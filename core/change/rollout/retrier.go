@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/panics"
 )
 
 // Limits of automatic retries, besides model.MaxAutoRetries.
@@ -46,17 +47,23 @@ func (u Retrier) Step(ctx context.Context, ws *state.WatchSet) (time.Duration, e
 		return errorDelay, err
 	}
 
+	const work = "retry change"
 	idle := maxIdle
 	handled := map[string]int{} // by organization ID
 	for _, change := range state.List[model.Change](view.Watched(ws), model.ChangesToRetry) {
 		left := max(change.RetryAt.Sub(view.Now()), 0)
+		if view.Guard().IsPostponed(work, change.ID) {
+			left = max(left, panics.MinDelay)
+		}
+
 		idle = min(idle, left)
 		if left > 0 || handled[change.OrgID] == retriesPerStep {
 			continue
 		}
 
 		handled[change.OrgID]++
-		if retryErr := u.handle(ctx, change.ID); retryErr != nil {
+		retryErr := view.Guard().Isolate(work, change.ID, func() error { return u.handle(ctx, change.ID) })
+		if retryErr != nil {
 			err = errors.Join(err, fmt.Errorf("change %s: %w", change.ID, retryErr))
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/panics"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -55,6 +56,9 @@ func (u Runner) Run(ctx context.Context) error {
 	u.searches = &searchSchedule{next: map[string]time.Time{}}
 	loops := newOrganizationLoops(u)
 	defer loops.wait()
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel() // or the wait would never end after a panic
 
 	supervise := func(ctx context.Context, ws *state.WatchSet) (time.Duration, error) {
 		view, err := u.Store.View(ctx)
@@ -163,7 +167,7 @@ func (u Runner) stepOrganization(ctx context.Context, view *state.View, orgID st
 			continue
 		}
 
-		wait, advanceErr := u.advance(ctx, view, ro)
+		wait, advanceErr := u.advanceIsolated(ctx, view, ro)
 		if advanceErr != nil {
 			err = errors.Join(err, fmt.Errorf("rollout %s: %w", ro.Key(), advanceErr))
 			uncertain = append(uncertain, ro)
@@ -181,14 +185,32 @@ func (u Runner) stepOrganization(ctx context.Context, view *state.View, orgID st
 	return idle, err
 }
 
+// advanceIsolated is like advance, but pauses a rollout that panics, and then leaves it alone for a while.
+func (u Runner) advanceIsolated(ctx context.Context, view *state.View, ro *model.RolloutRow) (time.Duration, error) {
+	wait := panics.MinDelay
+	guard := view.Guard()
+	err := guard.Isolate("advance rollout", ro.Key(), func() error {
+		wait = 0 // also after a panic, because a commit may have made the view out of date
+		return delivery.PauseOnPanic(ctx, u.Store, guard, ro.Key(), func() (err error) {
+			wait, err = u.advance(ctx, view, ro)
+			return err
+		})
+	})
+
+	return wait, err
+}
+
 // endPauses resumes up to commitHosts hosts whose pause has expired. It returns how long to wait before calling it
 // again.
 func (u Runner) endPauses(ctx context.Context, view *state.View) (time.Duration, error) {
+	const work = "end pause"
 	idle := maxIdle
 	var due []string
 	for _, h := range state.List[model.HostRow](view, model.PausedHosts) {
 		if left := h.Pause.Until.Sub(view.Now()); left > 0 {
 			idle = min(idle, left)
+		} else if view.Guard().IsPostponed(work, h.ID) {
+			idle = min(idle, panics.MinDelay)
 		} else if len(due) < commitHosts {
 			due = append(due, h.ID)
 		}
@@ -199,22 +221,27 @@ func (u Runner) endPauses(ctx context.Context, view *state.View) (time.Duration,
 	}
 
 	// More hosts may be due than one commit takes, so ask to be called again soon.
-	return min(idle, errorDelay), u.Store.Update(ctx, func(tx *state.Tx) error {
-		// No user asked for this.
-		tx.SetActor("")
-		for _, id := range due {
-			h, ok := state.Get[model.HostRow](tx, id)
-			if !ok || h.Pause == nil || h.Pause.Until.After(view.Now()) { // it was changed in the meantime
-				continue
-			}
+	return min(idle, errorDelay), view.Guard().IsolateBatches(work, due, commitHosts, func(batch []string) error {
+		return u.Store.Update(ctx, func(tx *state.Tx) error { return resumeHosts(tx, batch, view.Now()) })
+	})
+}
 
-			if err := orchestrate.ResumeHost(tx, h.OrgID, id); err != nil && model.CodeOf(err) != model.NotFound {
-				return err
-			}
+// resumeHosts ends the pauses of those hosts whose pause has expired by now.
+func resumeHosts(tx *state.Tx, hostIDs []string, now time.Time) error {
+	// No user asked for this.
+	tx.SetActor("")
+	for _, id := range hostIDs {
+		h, ok := state.Get[model.HostRow](tx, id)
+		if !ok || h.Pause == nil || h.Pause.Until.After(now) { // it was changed in the meantime
+			continue
 		}
 
-		return nil
-	})
+		if err := orchestrate.ResumeHost(tx, h.OrgID, id); err != nil && model.CodeOf(err) != model.NotFound {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // advance decides the next step of a rollout, commits it and returns 0. If the rollout has to wait, it returns the
@@ -298,14 +325,15 @@ func (u Runner) commitBatch(ctx context.Context, decided, current *state.View, n
 	next.rows = next.rows[:min(len(next.rows), maxHosts)]
 	err := u.Store.Update(ctx, commit)
 
-	// The size of a host's changes is only known once they are rendered, so retry with fewer hosts.
-	for isOverLimit(err) && len(next.rows) > 1 {
+	// The size of a host's changes is only known once they are rendered, so retry with fewer hosts. That also finds the
+	// host that causes a panic.
+	for (isOverLimit(err) || panics.Is(err)) && len(next.rows) > 1 {
 		next.rows = next.rows[:len(next.rows)/2]
 		err = u.Store.Update(ctx, commit)
 	}
 
-	// Even one host exceeds the limit. Fail it, or the rollout would be stuck on it forever.
-	if isOverLimit(err) {
+	// Even one host exceeds the limit, or panics. Fail it, or the rollout would be stuck on it forever.
+	if isOverLimit(err) || panics.Is(err) {
 		cause := err
 		next.each = func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 			return failHost(tx, ro, row, cause)

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/panics"
 )
 
 // callPollInterval is how often the StageRunner checks whether a slow webhook has responded.
@@ -51,18 +52,31 @@ func (u StageRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Du
 		return errorDelay, err
 	}
 
+	const work = "advance staged run"
+	guard := view.Guard()
 	view = view.Watched(ws)
 	idle = maxIdle
 	orgDone := map[string]bool{}
 	for _, run := range slices.Backward(newestRunsFirst(state.List[model.StagedRunRow](view, model.ActiveRollouts))) {
-		if orgDone[run.OrgID] || !lookup.OrganizationExists(view, run.OrgID) ||
-			lookup.Suspended(view, run.OrgID) || !stepIsDue(view, run) {
+		isDue := false
+		guard.Visit(work, run.Key(), func() {
+			isDue = !orgDone[run.OrgID] && lookup.OrganizationExists(view, run.OrgID) &&
+				!lookup.Suspended(view, run.OrgID) && stepIsDue(view, run)
+		})
+
+		if guard.IsPostponed(work, run.Key()) {
+			idle = min(idle, panics.MinDelay)
+		}
+
+		if !isDue {
 			continue
 		}
 
 		// Do does not run advance while a webhook call of the organization is in progress. So if advance finds a running
 		// webhook step, nobody is waiting for its response any more.
-		advanceErr := u.slow.Do(run.OrgID, func() error { return u.advance(ctx, view, run.Key()) })
+		advanceErr := u.slow.Do(run.OrgID, func() error {
+			return guard.Isolate(work, run.Key(), func() error { return u.advance(ctx, view, run.Key()) })
+		})
 		switch {
 		case errors.Is(advanceErr, limits.ErrPending):
 			// The step is slow, and continues in the background.

@@ -11,19 +11,31 @@ import (
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/panics"
 )
+
+// DueWork is the name under which a panics.Guard postpones a scheduled workflow.
+const DueWork = "run scheduled workflow"
 
 // Due returns the IDs of the workflows that are due, and the time of the earliest run that is not due yet, or the zero
 // time if there is none.
 func Due(r state.Reader, now time.Time) (due []string, next time.Time) {
+	guard := state.Committed(r).Guard()
 	for _, w := range state.List[model.WorkflowRow](r, model.ScheduledWorkflows) {
-		switch {
-		case !lookup.OrganizationExists(r, w.OrgID): // it is being deleted
-		case lookup.Suspended(r, w.OrgID):
-		case !w.Schedule.Next.After(now):
-			due = append(due, w.ID)
-		case next.IsZero() || w.Schedule.Next.Before(next):
-			next = w.Schedule.Next
+		// DueWork covers the run too, so a workflow whose run has panicked is not due for a while.
+		guard.Visit(DueWork, w.ID, func() {
+			switch {
+			case !lookup.OrganizationExists(r, w.OrgID): // it is being deleted
+			case lookup.Suspended(r, w.OrgID):
+			case !w.Schedule.Next.After(now):
+				due = append(due, w.ID)
+			case next.IsZero() || w.Schedule.Next.Before(next):
+				next = w.Schedule.Next
+			}
+		})
+
+		if retry := now.Add(panics.MinDelay); guard.IsPostponed(DueWork, w.ID) && (next.IsZero() || retry.Before(next)) {
+			next = retry
 		}
 	}
 

@@ -77,10 +77,12 @@ func HostsByRelease(r state.Reader) map[vuln.Release]int {
 	}
 
 	for _, agent := range state.List[model.Agent](r, model.AllAgents) {
-		facts := inventory.FactsOf(r, agent.HostID)
-		if release, ok := vuln.ReleaseOf(facts["os"], facts["osVersion"]); ok {
-			counts[release]++
-		}
+		state.Committed(r).Guard().Visit("find release", agent.HostID, func() {
+			facts := inventory.FactsOf(r, agent.HostID)
+			if release, ok := vuln.ReleaseOf(facts["os"], facts["osVersion"]); ok {
+				counts[release]++
+			}
+		})
 	}
 
 	return counts

@@ -16,12 +16,15 @@ const offlineAfter = 5 * time.Minute
 // that while a reboot that Muster has ordered is within its time limit.
 func ReportOffline(ctx context.Context, store state.Updater, view *state.View) error {
 	for _, presence := range state.List[model.Presence](view, model.SilentAgents) {
-		if _, isDue := overdueAgent(view, presence); !isDue {
-			continue
-		}
+		err := view.Guard().Isolate("report offline agent", presence.AgentID, func() error {
+			if _, isDue := overdueAgent(view, presence); !isDue {
+				return nil
+			}
 
-		// A notice is queued for each of the organization's channels, so one host may already fill a commit.
-		if err := store.Update(ctx, func(tx *state.Tx) error { return reportOffline(tx, presence.AgentID) }); err != nil {
+			// A notice is queued for each of the organization's channels, so one host may already fill a commit.
+			return store.Update(ctx, func(tx *state.Tx) error { return reportOffline(tx, presence.AgentID) })
+		})
+		if err != nil {
 			return err
 		}
 	}

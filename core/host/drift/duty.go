@@ -54,13 +54,13 @@ func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, 
 	for _, w := range state.List[model.WaiverRow](view.Watched(ws), model.AllWaivers) {
 		left := w.Until.Sub(view.Now())
 		idle = min(idle, left)
-		if left <= 0 && lookup.OrganizationExists(view, w.OrgID) {
+		if left <= 0 {
 			due[w.OrgID] = append(due[w.OrgID], w.Key())
 		}
 	}
 
-	for _, keys := range due {
-		err = errors.Join(err, store.Update(ctx, func(tx *state.Tx) error {
+	for orgID, keys := range due {
+		expire := func(tx *state.Tx) error {
 			// No user causes these changes.
 			tx.SetActor("")
 			for _, key := range keys {
@@ -71,6 +71,14 @@ func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, 
 			}
 
 			return nil
+		}
+
+		err = errors.Join(err, view.Guard().Isolate("end waivers", orgID, func() error {
+			if !lookup.OrganizationExists(view, orgID) {
+				return nil
+			}
+
+			return store.Update(ctx, expire)
 		}))
 	}
 

@@ -102,13 +102,15 @@ func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
 
 		for orgID := range large {
 			// Get refreshes the cache as a side effect. The dry run only provides Try, and errors are ignored as above.
-			_ = state.DryRun(view, "").Try(func(tx *state.Tx) error {
-				decodePackages(ctx, view, orgID)
-				if ctx.Err() == nil {
-					x.Get(tx, orgID)
-				}
+			_ = view.Guard().Isolate("index hosts", orgID, func() error {
+				return state.DryRun(view, "").Try(func(tx *state.Tx) error {
+					decodePackages(ctx, view, orgID)
+					if ctx.Err() == nil {
+						x.Get(tx, orgID)
+					}
 
-				return nil
+					return nil
+				})
 			})
 		}
 

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/panics"
 	"github.com/muster-hq/muster/internal/sleep"
 )
 
@@ -134,9 +135,17 @@ func (r *Reporter) Step(ctx context.Context, view *state.View) (more bool, err e
 func (r *Reporter) start(ctx context.Context, view *state.View, now time.Time) {
 	r.findPending(view)
 	for orgID, progress := range r.active {
+		if progress.result != nil || progress.pausedUntil.After(now) {
+			continue
+		}
+
+		const work = "report hosts"
+		isDeleted := false
+		guard := view.Guard()
+		guard.Visit(work, orgID, func() { isDeleted = !lookup.OrganizationExists(view, orgID) })
 		switch {
-		case progress.result != nil || progress.pausedUntil.After(now):
-		case !lookup.OrganizationExists(view, orgID):
+		case guard.IsPostponed(work, orgID):
+		case isDeleted:
 			delete(r.active, orgID)
 			delete(r.orgs, orgID)
 		default:
@@ -154,10 +163,16 @@ func (r *Reporter) start(ctx context.Context, view *state.View, now time.Time) {
 				r.slots <- struct{}{}
 				defer func() { <-r.slots }()
 
-				var o outcome
-				err := state.DryRun(view, "").Try(func(*state.Tx) (err error) { // Try recovers if a row is unreadable.
-					o, err = r.report(ctx, view, orgID, hosts, sampleDue)
-					return err
+				o := outcome{more: true} // after a panic, start over
+				err := guard.Isolate(work, orgID, func() error {
+					return state.DryRun(view, "").Try(func(*state.Tx) error { // Try recovers if a row is unreadable.
+						reported, err := r.report(ctx, view, orgID, hosts, sampleDue)
+						if !panics.Is(err) {
+							o = reported
+						}
+
+						return err
+					})
 				})
 
 				o.err = err

@@ -28,7 +28,10 @@ func CleanRuns(ctx context.Context, u state.Updater, view *state.View, since sta
 			continue
 		}
 
-		if err := u.Update(ctx, func(tx *state.Tx) error { return EndRun(tx, run.ID, model.RunExpired) }); err != nil {
+		err := view.Guard().Isolate("expire inventory run", run.ID, func() error {
+			return u.Update(ctx, func(tx *state.Tx) error { return EndRun(tx, run.ID, model.RunExpired) })
+		})
+		if err != nil {
 			return fmt.Errorf("end run %s: %w", run.ID, err)
 		}
 	}
@@ -80,19 +83,28 @@ func deleteRun(ctx context.Context, u state.Updater, id string) (err error) {
 // deleted documents. It does not read the versions of other documents.
 func CleanVersions(ctx context.Context, u state.Updater, view *state.View, keep Retention) error {
 	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
-		due := slices.DeleteFunc(state.Keys[model.DocumentHistory](view, model.ObjectsOf(orgID)), func(id string) bool {
-			h, _ := state.Get[model.DocumentHistory](view, id)
-			return hasDocument(view, h) && !keep.exceeded(h, view.Now())
-		})
+		clean := func() error { return cleanVersionsOf(ctx, u, view, orgID, keep) }
+		if err := view.Guard().Isolate("delete old documents", orgID, clean); err != nil {
+			return err
+		}
+	}
 
-		for done := 0; len(due) > 0; due = due[done:] {
-			err := u.Update(ctx, func(tx *state.Tx) (err error) {
-				done, err = cleanHistories(tx, due[:min(len(due), historiesPerCommit)], keep, view.Now())
-				return err
-			})
-			if err != nil {
-				return fmt.Errorf("delete old versions of documents: %w", err)
-			}
+	return nil
+}
+
+func cleanVersionsOf(ctx context.Context, u state.Updater, view *state.View, orgID string, keep Retention) error {
+	due := slices.DeleteFunc(state.Keys[model.DocumentHistory](view, model.ObjectsOf(orgID)), func(id string) bool {
+		h, _ := state.Get[model.DocumentHistory](view, id)
+		return hasDocument(view, h) && !keep.exceeded(h, view.Now())
+	})
+
+	for done := 0; len(due) > 0; due = due[done:] {
+		err := u.Update(ctx, func(tx *state.Tx) (err error) {
+			done, err = cleanHistories(tx, due[:min(len(due), historiesPerCommit)], keep, view.Now())
+			return err
+		})
+		if err != nil {
+			return fmt.Errorf("delete old versions of documents: %w", err)
 		}
 	}
 

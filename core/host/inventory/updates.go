@@ -139,7 +139,12 @@ const documentsPerCommit = 200
 // summaries are cached until a row changes, so they cannot notice the passing of time themselves.
 func MarkOldUpdates(ctx context.Context, u state.Updater, view *state.View) error {
 	due := slices.DeleteFunc(state.List[model.Agent](view, model.AllAgents), func(a *model.Agent) bool {
-		return !hasUnmarkedOldIndex(view, a.HostID, view.Now())
+		isDue := false
+		view.Guard().Visit("check package index", a.HostID, func() {
+			isDue = hasUnmarkedOldIndex(view, a.HostID, view.Now())
+		})
+
+		return !isDue
 	})
 
 	for agents := range slices.Chunk(due, documentsPerCommit) {

@@ -98,8 +98,10 @@ func DeleteOldTimelines(ctx context.Context, s delivery.Store) (deleted int, nex
 func expiredTimelines(view *state.View) (expired []*model.MachineTimeline) {
 	var ended []*model.MachineTimeline
 	for _, key := range state.Keys[model.MachineTimeline](view, model.EndedTimelines) {
-		t, _ := state.Get[model.MachineTimeline](view, key)
-		ended = append(ended, &model.MachineTimeline{OrgID: t.OrgID, HostID: t.HostID, Ended: t.Ended})
+		view.Guard().Visit("read old timeline", key, func() {
+			t, _ := state.Get[model.MachineTimeline](view, key)
+			ended = append(ended, &model.MachineTimeline{OrgID: t.OrgID, HostID: t.HostID, Ended: t.Ended})
+		})
 	}
 
 	// Count from the newest, so that the oldest exceed the limit.

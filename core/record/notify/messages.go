@@ -51,6 +51,9 @@ type Message struct {
 // OrgID returns the id of the organization that the message belongs to.
 func (m *Message) OrgID() string { return m.Deliveries[0].OrgID }
 
+// DeliveryWork is the name under which a panics.Guard postpones a webhook or channel. DueMessages omits its messages.
+const DeliveryWork = "deliver"
+
 // DueMessages returns the messages that should be sent to webhooks and notification channels now, most urgent first. A
 // message carries deliveries, each of which is one queued event or notice. A webhook gets at most MaxPerWebhook
 // messages with one event each, and a channel gets one message with a batch of notices. Deliveries of suspended
@@ -62,30 +65,33 @@ func DueMessages(r state.Reader) (due []Message, orphaned []string, next time.Du
 	ready := map[string][]*model.Delivery{} // by webhook or channel
 	targets := map[string]*Message{}
 	longest := slices.Max(retryDelays())
+	guard := state.Committed(r).Guard()
 	for _, d := range state.List[model.Delivery](r, model.AllDeliveries) {
-		to, known := targets[d.HookID]
-		if !known {
-			to = target(r, d.HookID)
-			targets[d.HookID] = to
-		}
-
-		// A wait far beyond the longest retry delay means that the cluster's time was set back, so it is ignored.
-		wait := d.Next.Sub(r.Now())
-		switch {
-		case to == nil:
-			orphaned = append(orphaned, d.ID)
-		case lookup.Suspended(r, d.OrgID):
-		case wait > 0 && wait < 2*longest:
-			if next == 0 || wait < next {
-				next = wait
+		guard.Visit(DeliveryWork, d.HookID, func() {
+			to, known := targets[d.HookID]
+			if !known {
+				to = target(r, d.HookID)
+				targets[d.HookID] = to
 			}
-		default:
-			ready[d.HookID] = append(ready[d.HookID], d)
-		}
+
+			// A wait far beyond the longest retry delay means that the cluster's time was set back, so it is ignored.
+			wait := d.Next.Sub(r.Now())
+			switch {
+			case to == nil:
+				orphaned = append(orphaned, d.ID)
+			case lookup.Suspended(r, d.OrgID):
+			case wait > 0 && wait < 2*longest:
+				if next == 0 || wait < next {
+					next = wait
+				}
+			default:
+				ready[d.HookID] = append(ready[d.HookID], d)
+			}
+		})
 	}
 
 	for id, deliveries := range ready {
-		due = appendMessages(due, *targets[id], deliveries)
+		guard.Visit(DeliveryWork, id, func() { due = appendMessages(due, *targets[id], deliveries) })
 	}
 
 	slices.SortFunc(due, byPriority)

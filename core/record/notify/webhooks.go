@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/panics"
 )
 
 const (
@@ -146,7 +147,18 @@ func EnqueueEvents(tx *state.Tx, v *state.View) (more, lost bool, err error) {
 			break
 		}
 
-		n, err := queues.add(tx, v.Epoch(), &events[i])
+		// All organizations share the mark, so an event that panics must be dropped.
+		var n int
+		err := v.Guard().Try(func() (err error) {
+			n, err = queues.add(tx, v.Epoch(), &events[i])
+			return err
+		})
+		if panics.Is(err) {
+			n = 1 // so that the mark moves
+			line := "an event was not sent to webhooks, because " + err.Error()
+			err = Log(tx, model.NotificationLogOf(events[i].Org), "", "", line)
+		}
+
 		if err != nil {
 			return false, lost, err
 		}

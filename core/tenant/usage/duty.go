@@ -78,13 +78,20 @@ func (u *Recorder) Step(ctx context.Context, ws *state.WatchSet, periodic bool) 
 	// Start with the organizations that had relevant events, or all if events were lost. Then drop those whose row is
 	// already up to date.
 	due, _ := lookup.ResizedOrganizations(view, &u.events)
-	due = slices.DeleteFunc(due, func(id string) bool {
+	isCurrent := func(id string) bool {
 		if !lookup.OrganizationExists(view, id) {
 			return true
 		}
 
 		row, ok := state.Get[model.UsageRow](view, id)
 		return ok && row.Hosts == countHosts(view, id) && row.Name == lookup.OrganizationName(view, id) && !isFuture(row)
+	}
+
+	const work = "record usage"
+	guard := view.Guard()
+	due = slices.DeleteFunc(due, func(id string) (skip bool) {
+		guard.Visit(work, id, func() { skip = isCurrent(id) })
+		return skip
 	})
 
 	if periodic {
@@ -98,10 +105,11 @@ func (u *Recorder) Step(ctx context.Context, ws *state.WatchSet, periodic bool) 
 		due = slices.Compact(due)
 	}
 
-	for batch := range slices.Chunk(due, perCommit) {
-		if err := store.Update(ctx, func(tx *state.Tx) error { return record(tx, batch) }); err != nil {
-			return fmt.Errorf("record usage: %w", err)
-		}
+	err = guard.IsolateBatches(work, due, perCommit, func(batch []string) error {
+		return store.Update(ctx, func(tx *state.Tx) error { return record(tx, batch) })
+	})
+	if err != nil {
+		return fmt.Errorf("record usage: %w", err)
 	}
 
 	if periodic {

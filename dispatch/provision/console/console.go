@@ -73,13 +73,18 @@ func New(local func() *state.View, machines Machines) *Recorder {
 func (r *Recorder) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
+	ctx, stop := context.WithCancel(ctx)
+	defer stop() // or the wait would never end after a panic
 	for ctx.Err() == nil {
 		ws := state.NewWatchSet()
 		view := r.local().Watched(ws)
 		for _, w := range state.List[model.MachineWork](view, model.OpenMachineWork) {
-			if i, ok := state.Get[model.MachineRow](view, w.HostID); ok && i.ID == w.MachineID && i.Handle != "" {
-				_, _ = r.need(view, i) // not every driver has a console
-			}
+			view.Guard().Visit("open console", w.MachineID, func() {
+				if i, ok := state.Get[model.MachineRow](view, w.HostID); ok && i.ID == w.MachineID && i.Handle != "" {
+					_, _ = r.need(view, i) // not every driver has a console
+				}
+			})
 		}
 
 		r.startAndStop(ctx, ws, &wg)

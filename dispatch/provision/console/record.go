@@ -48,7 +48,7 @@ func (r *Recorder) record(ctx context.Context, rec *recording) {
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
-		r.keepOpen(ctx, rec, output)
+		r.local().Guard().Supervise(ctx, func() { r.keepOpen(ctx, rec, output) })
 	}()
 
 	var pending []byte
@@ -75,7 +75,13 @@ func (r *Recorder) record(ctx context.Context, rec *recording) {
 		case <-flush:
 			flush = nil
 			if n := maskableLength(pending, time.Since(received)); n > 0 {
-				text := plan.MaskMachineOutput(r.local(), rec.machine.HostID, string(pending[:n]))
+				// Output that cannot be masked is dropped.
+				var text string
+				view := r.local()
+				view.Guard().Visit("mask console", rec.machine.ID, func() {
+					text = plan.MaskMachineOutput(view, rec.machine.HostID, string(pending[:n]))
+				})
+
 				pending = pending[n:]
 				r.mu.Lock()
 				rec.add(text)
