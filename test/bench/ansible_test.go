@@ -79,7 +79,7 @@ func BenchmarkCommandAgainstAnsible(b *testing.B) {
 	guest.Require(b)
 	l := &commandLab{b: b, bin: testenv.Programs(b), dir: b.TempDir(), net: guest.NewNetwork(b)}
 	var err error
-	l.site, err = site.Start(b.Context(), site.Config{
+	l.site, err = site.StartChecked(b, site.Config{
 		Bin:    l.bin,
 		Dir:    b.TempDir(),
 		Nodes:  1,

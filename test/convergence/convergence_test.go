@@ -53,7 +53,7 @@ func seeds() (all []uint64) {
 }
 
 func startCluster(t *testing.T, bin string, nodes int) *site.Site {
-	cluster, err := site.Start(t.Context(), site.Config{Bin: bin, Dir: t.TempDir(), Nodes: nodes})
+	cluster, err := site.StartChecked(t, site.Config{Bin: bin, Dir: t.TempDir(), Nodes: nodes})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -148,7 +148,7 @@ func (in *installation) startCluster() {
 		cfg.BusPasswordFile = rabbittest.PasswordFile(t)
 	}
 
-	in.site, err = site.Start(t.Context(), cfg)
+	in.site, err = site.StartChecked(t, cfg)
 	must(t, err)
 	t.Cleanup(func() {
 		for _, node := range in.site.Nodes {

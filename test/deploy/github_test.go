@@ -91,7 +91,7 @@ func newActionsRig(t *testing.T) *actionsRig {
 	var err error
 	r.example, err = filepath.Abs("../../examples/staged")
 	r.must(err)
-	r.site, err = site.Start(t.Context(), site.Config{Bin: bin, Dir: t.TempDir(), Nodes: 1})
+	r.site, err = site.StartChecked(t, site.Config{Bin: bin, Dir: t.TempDir(), Nodes: 1})
 	r.must(err)
 	t.Cleanup(func() { _ = r.site.Stop() })
 

@@ -32,7 +32,7 @@ func startSite(t *testing.T, cfg site.Config) *rig {
 	t.Helper()
 	cfg.Bin = testenv.Programs(t)
 	cfg.Dir = t.TempDir()
-	s, err := site.Start(t.Context(), cfg)
+	s, err := site.StartChecked(t, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -102,6 +102,7 @@ func beginCommand(t *testing.T, cmd *exec.Cmd) *program {
 	args := cmd.Args[1:]
 	t.Cleanup(func() {
 		p.stop()
+		site.CheckPanics(t, p.stdout.String()+p.stderr.String())
 		if t.Failed() && (args[0] == "server" || args[0] == "dev") {
 			t.Logf("muster %s said:\n%s%s", strings.Join(args, " "), p.stdout.String(), p.stderr.String())
 		}

@@ -121,7 +121,7 @@ func startHere(t *testing.T) *rig {
 	t.Helper()
 	r := &rig{t: t, bin: testenv.Programs(t), dir: t.TempDir(), guest: guest.ThisMachine()}
 	var err error
-	r.site, err = site.Start(t.Context(), site.Config{Bin: r.bin, Dir: t.TempDir(), Nodes: 1})
+	r.site, err = site.StartChecked(t, site.Config{Bin: r.bin, Dir: t.TempDir(), Nodes: 1})
 	r.must(err)
 	t.Cleanup(func() {
 		_ = r.site.Stop()

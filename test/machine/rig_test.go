@@ -95,7 +95,7 @@ func startNodes(t *testing.T, nodes int, serverArgs ...string) *rig {
 	t.Parallel()
 	r := &rig{t: t, bin: testenv.Programs(t), dir: t.TempDir(), net: guest.NewNetwork(t)}
 	var err error
-	r.site, err = site.Start(t.Context(), site.Config{
+	r.site, err = site.StartChecked(t, site.Config{
 		Bin:    r.bin,
 		Dir:    t.TempDir(),
 		Nodes:  nodes,

@@ -36,7 +36,7 @@ func startSite(t *testing.T, cfg site.Config) rig {
 	t.Helper()
 	cfg.Bin = testenv.Programs(t)
 	cfg.Admin = true
-	s, err := site.Start(t.Context(), cfg)
+	s, err := site.StartChecked(t, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -176,7 +176,7 @@ func (s *siteRig) start(cfg site.Config) {
 	var err error
 	cfg.Bin = s.bin
 	cfg.Dir = s.dir
-	s.site, err = site.Start(s.t.Context(), cfg)
+	s.site, err = site.StartChecked(s.t, cfg)
 	s.must(err)
 	s.t.Cleanup(func() {
 		if s.t.Failed() {

@@ -34,7 +34,7 @@ func (r *rig) withNodes(nodes int, args ...string) *siteRig {
 	s := &siteRig{rig: r, bin: bin, dir: r.t.TempDir()}
 	r.must(hypervisor.Image{Repository: repository}.Write(r.t.Context(), r.Pool+"/debian.img"))
 	var err error
-	s.site, err = site.Start(r.t.Context(), site.Config{
+	s.site, err = site.StartChecked(r.t, site.Config{
 		Bin:    bin,
 		Dir:    s.dir,
 		Nodes:  nodes,

@@ -102,6 +102,7 @@ func StartForTest(t testing.TB, argv ...string) *Process {
 
 	t.Cleanup(func() {
 		p.Kill()
+		p.CheckPanics(t)
 		if t.Failed() {
 			t.Logf("== %s\n%s", p.Name, p.Tail())
 		}

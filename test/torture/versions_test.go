@@ -123,7 +123,7 @@ func newUpgrade(t *testing.T, nodes int, tags string) *upgrade {
 	}
 
 	var err error
-	u.site, err = site.Start(t.Context(), site.Config{
+	u.site, err = site.StartChecked(t, site.Config{
 		Dir:   t.TempDir(),
 		Nodes: nodes,
 		Args:  []string{"--agent-packages", u.packages},

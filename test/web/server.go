@@ -40,6 +40,8 @@ type Server struct {
 
 	http        *http.Client // nil for a server without HTTPS
 	certificate string       // file with the certificate of a server with HTTPS
+
+	process *site.Process // of muster dev, or nil
 }
 
 // Organization creates an organization with the environment Production on a server that simulates machines. That is
@@ -62,6 +64,7 @@ func (l *Lab) DevOrganization(t testing.TB, name string) *Server {
 	l.startShared.Do(func() { l.shared, l.stopServer, l.sharedErr = l.startDev(bin) })
 	must(t, l.sharedErr)
 	s := *l.shared
+	t.Cleanup(func() { s.process.CheckPanics(t) })
 	s.t = t
 	s.CreateOrganization(name)
 	return &s
@@ -114,6 +117,7 @@ func (l *Lab) Dev(t testing.TB, args ...string) *Server {
 	s, stop, err := l.startDev(l.Bin(t), args...)
 	t.Cleanup(stop)
 	must(t, err)
+	t.Cleanup(func() { s.process.CheckPanics(t) })
 	s.t = t
 	return s
 }
@@ -123,7 +127,7 @@ func (l *Lab) Site(t testing.TB, cfg site.Config) (*Server, *site.Site) {
 	t.Helper()
 	cfg.Bin = l.Bin(t)
 	cfg.Dir = cmp.Or(cfg.Dir, t.TempDir())
-	nodes, err := site.Start(t.Context(), cfg)
+	nodes, err := site.StartChecked(t, cfg)
 	must(t, err)
 	t.Cleanup(func() { _ = nodes.Stop() }) // tests kill nodes
 	s := &Server{URL: "http://" + nodes.Nodes[0].HTTP, User: "admin", t: t, lab: l}
@@ -144,6 +148,7 @@ func (l *Lab) startDev(bin string, args ...string) (s *Server, stop func(), err 
 		filepath.Join(bin, "muster"), "dev", "--simulate", "--http", "127.0.0.1:0", "--data", s.Dir, "--agent-packages", dir,
 	}, args...)
 	process := site.NewProcess("dev", filepath.Join(dir, "log"), argv...)
+	s.process = process
 	stop = func() {
 		process.Kill()
 		os.RemoveAll(dir)

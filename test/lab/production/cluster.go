@@ -64,7 +64,7 @@ func Start(t testing.TB, balancer *Balancer, cfg Config) *Cluster {
 	}
 
 	var err error
-	c.Site, err = site.Start(t.Context(), site.Config{
+	c.Site, err = site.StartChecked(t, site.Config{
 		Bin:          c.bin,
 		Dir:          cmp.Or(cfg.Dir, t.TempDir()),
 		Args:         slices.Concat(args, cfg.Args),
