@@ -38,6 +38,14 @@ groups:
           summary: The member {{ $labels.member }} does not work, so it does not count toward the majority.
           runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#mustermemberunhealthy
 
+      - alert: MusterPanicRecovered
+        expr: increase(muster_panics_recovered_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: A bug has failed a request or a background task on {{ $labels.instance }}.
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterpanicrecovered
+
       - alert: MusterLogLinesDropped
         expr: increase(muster_log_lines_dropped_total[10m]) > 0
         labels:

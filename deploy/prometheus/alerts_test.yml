@@ -65,6 +65,21 @@ tests:
               summary: The member n3 does not work, so it does not count toward the majority.
               runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#mustermemberunhealthy
 
+  - name: "MusterPanicRecovered: it ends an hour after the last panic"
+    interval: 1m
+    input_series:
+      - {series: 'muster_panics_recovered_total{job="muster",instance="n1"}', values: 0x5 1x70}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: MusterPanicRecovered, exp_alerts: []}
+      - eval_time: 10m
+        alertname: MusterPanicRecovered
+        exp_alerts:
+          - exp_labels: {severity: warning, job: muster, instance: n1}
+            exp_annotations:
+              summary: A bug has failed a request or a background task on n1.
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterpanicrecovered
+      - {eval_time: 70m, alertname: MusterPanicRecovered, exp_alerts: []}
+
   - name: "MusterLogLinesDropped: it ends ten minutes after the last dropped line"
     interval: 1m
     input_series:

@@ -82,6 +82,8 @@ type config struct {
 	bundles <-chan os.Signal // receives at SIGUSR1; may be nil
 	hangups <-chan struct{}  // receives at SIGHUP; may be nil
 	waiting func(why string) // called when the ports are open and the start may take indefinitely; may be nil
+
+	editDuties func(*duties, []cluster.NamedDuty) // lets a test control when duties start; otherwise nil
 }
 
 // oidc configures the OpenID provider.

@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -8,6 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/test/site"
 )
 
 // loaded returns the configuration from a file, arguments and the environment.
@@ -36,6 +39,13 @@ func loaded(t *testing.T, file string, args ...string) (config, error) {
 // openTestServer opens a node on free local ports until the test ends.
 func openTestServer(t *testing.T, args ...string) *server {
 	t.Helper()
+	m, log := openLoggedServer(t, testServerConfig(t, args...))
+	t.Cleanup(func() { site.CheckPanics(t, log()) })
+	return m
+}
+
+func testServerConfig(t *testing.T, args ...string) config {
+	t.Helper()
 	c, err := loaded(t, "", append([]string{
 		"--name", "n1", "--data", t.TempDir(), "--http", "127.0.0.1:0", "--cluster", "127.0.0.1:0", "--gossip", "127.0.0.1:0",
 		"--bus-listen", "127.0.0.1:0", "--advertise", "127.0.0.1", "--drain", "0s",
@@ -44,7 +54,19 @@ func openTestServer(t *testing.T, args ...string) *server {
 		t.Fatal(err)
 	}
 
-	m, err := openServer(t.Context(), c, discard())
+	return c
+}
+
+// openLoggedServer opens a node until the test ends, and returns a function that reads its log.
+func openLoggedServer(t *testing.T, c config) (*server, func() string) {
+	t.Helper()
+	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	t.Cleanup(func() { log.Close() })
+	m, err := openServer(t.Context(), c, slog.New(slog.NewTextHandler(log, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +77,14 @@ func openTestServer(t *testing.T, args ...string) *server {
 		}
 	})
 
-	return m
+	return m, func() string {
+		text, err := os.ReadFile(log.Name())
+		if err != nil {
+			t.Error(err)
+		}
+
+		return string(text)
+	}
 }
 
 func TestFlagsOverEnvironmentOverFileOverDefaults(t *testing.T) {

@@ -122,7 +122,7 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 
 	// Stored rows can be encrypted, and reading one panics if this node lacks the key. catchUnreadable turns that into an
 	// error, so that it does not fail the whole scrape.
-	err := catchUnreadable(func() {
+	collect := func() {
 		stats := node.Stats()
 		out <- prometheus.MustNewConstMetric(g.descs["cluster_leader_changes_total"],
 			prometheus.CounterValue, float64(stats.LeaderChanges))
@@ -145,7 +145,9 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 		if isLeader {
 			g.collectLeader(node, set)
 		}
-	})
+	}
+
+	err := node.Local().Guard().Try(func() error { return catchUnreadable(collect) })
 	if err != nil {
 		m.log.Warn("some metrics are missing", "error", err)
 	}

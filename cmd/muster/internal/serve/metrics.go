@@ -211,7 +211,8 @@ func (m *metrics) countChanges(ctx context.Context, _ *cluster.Lead, n *cluster.
 		}
 
 		now := n.Local()
-		if err := catchUnreadable(func() { m.counters.countEnded(before, now) }); err != nil {
+		count := func() { m.counters.countEnded(before, now) }
+		if err := now.Guard().Try(func() error { return catchUnreadable(count) }); err != nil {
 			m.log.Warn("some changes were not counted", "error", err)
 		}
 

@@ -55,6 +55,7 @@ func nodeMetricRows(t *testing.T) (rows []string) {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(newGauges(nil))
 	newCounters(registry)
+	newPanicObserver(registry, discard())
 
 	descriptions := make(chan *prometheus.Desc)
 	go func() {

@@ -25,13 +25,15 @@ import (
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/dispatch/webhook"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/panics"
 )
 
 // server is one node in this process. Its ports stay open as long as it runs; the core behind them is replaced when the
 // node joins another cluster.
 type server struct {
-	cfg config
-	log *slog.Logger
+	guard *panics.Guard
+	cfg   config
+	log   *slog.Logger
 
 	httpLn   net.Listener
 	busLn    net.Listener
@@ -123,6 +125,7 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 	m.handler.Store(notReady())
 	m.busAuth.Store(notReady())
 	m.metrics = newMetrics(m)
+	m.guard = panics.NewGuard(newPanicObserver(m.metrics.registry, log))
 	if err := m.serveAdmin(); err != nil {
 		return nil, err
 	}
@@ -333,6 +336,10 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	duties := newDuties(m.cfg, m.log, opened)
 	duties.installs = m.installs
 	duties.metrics = m.metrics
+	dutyList := duties.pausedOnCopy(duties.list())
+	if m.cfg.editDuties != nil {
+		m.cfg.editDuties(duties, dutyList)
+	}
 
 	// The hub is created after the node, but the node's status callback may run before that.
 	var hubs atomic.Pointer[hub.Hub]
@@ -351,7 +358,8 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		Bootstrap:        boot,
 		Secret:           m.keys.Secret,
 		PreviousSecret:   m.keys.Previous,
-		Duties:           duties.pausedOnCopy(duties.list()),
+		Duties:           dutyList,
+		Guard:            m.guard,
 		HandleQuery:      duties.handleQuery,
 		Log:              m.log.With("part", "cluster"),
 		RaftStore:        m.cfg.RaftStore,
@@ -449,7 +457,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	snapshots := newBackups(m.cfg, node, m.log.With("part", "backups"))
 	m.backups.Store(snapshots)
 	c.wg.Go(func() { snapshots.run(coreCtx) })
-	c.wg.Go(func() { apiServer.RecordRefusals(m.stopping(coreCtx)) })
+	c.wg.Go(func() { m.guard.Supervise(coreCtx, func() { apiServer.RecordRefusals(m.stopping(coreCtx)) }) })
 	c.wg.Go(func() { logWarnings(coreCtx, node.Warnings, m.log) })
 	c.wg.Go(func() {
 		index := packageIndexFile{path: filepath.Join(m.cfg.Data, "package-index"), log: m.log, node: node}

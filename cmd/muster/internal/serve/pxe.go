@@ -54,6 +54,7 @@ func (m *server) serveBoot(ctx context.Context, c *core, machines provision.Driv
 	}
 
 	service, err := pxe.Listen(pxe.ServiceConfig{
+		Guard:     m.guard,
 		Address:   netip.MustParseAddrPort(cfg.Listen),
 		ProxyDHCP: cfg.DHCP == "proxy",
 		Dir:       cfg.Dir,

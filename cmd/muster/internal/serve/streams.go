@@ -40,6 +40,7 @@ func (c *config) streamAddresses() (addresses []string, err error) {
 func (c *config) newStreams(ctx context.Context, n *cluster.Node) *stream.Switch {
 	return stream.New(ctx, stream.Config{
 		Node:   n,
+		Guard:  n.Local().Guard(),
 		Ask:    agentAPI{n}.ask,
 		Limits: limits.Default(),
 		Endpoints: func() ([]string, string, error) {
@@ -86,6 +87,7 @@ func (m *server) serveAgents(
 
 	log := m.log.With("part", "hub")
 	c.hub = hub.New(hub.Config{
+		Guard:          m.guard,
 		Auth:           logins,
 		IsProxy:        proxies.Trusts,
 		Stream:         streams.Accept,
