@@ -169,8 +169,6 @@ func TestPanicInEveryDutyLeavesOtherOrganizationWorking(t *testing.T) {
 	}
 
 	m, log := openLoggedServer(t, cfg)
-	defer func() {
-	}()
 	node := m.core.cluster
 	poll.Until(t, "the cluster to start", func() bool { return node.ClusterID() != "" })
 	hash := auth.HashPassword("password")
