@@ -165,6 +165,12 @@ func TestNumbersWithHugeExponentsFailInTemplates(t *testing.T) {
 	}
 }
 
+func TestHashingALongPasswordExhaustsTheBudget(t *testing.T) {
+	password := strings.Repeat("p", 50_000)
+	w := newAdapting(t, `{"format": 2, "name": "x", "users": [{"name": "u", "password": "`+password+`"}]}`)
+	w.fails("5000000 steps together")
+}
+
 func TestCanceledRequestIsNotAdmittedAgain(t *testing.T) {
 	w := newAdapting(t)
 	ctx, cancel := context.WithCancel(t.Context())

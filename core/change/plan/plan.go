@@ -2,6 +2,7 @@ package plan
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -492,14 +493,13 @@ func (p *planner) userOnHost(user model.UserResource) (_ *model.UserResource, er
 		return &user, nil
 	}
 
-	// Hashing is slow on purpose, and "each" can repeat it thousands of times.
-	if model.BindingOf(&user).Each != "" {
-		budget := p.renderer().budget
-		if err := budget.Spend(freemarker.Cost{Steps: stepsPerPassword * (1 + len(user.Password)/64)}); err != nil {
-			stopIfCanceled(budget)
-			user.Password = ""
-			return &user, err
-		}
+	// Hashing is slow on purpose. SHA-crypt also reads the password once for each of its bytes.
+	blocks := 1 + len(user.Password)/64
+	budget := p.renderer().budget
+	if err := budget.Spend(freemarker.Cost{Steps: blocks * (stepsPerPassword + len(user.Password))}); err != nil {
+		stopIfCanceled(budget)
+		user.Password = ""
+		return &user, fmt.Errorf("hash the password: %w", err)
 	}
 
 	user.Password, err = passwordHash(p.r, p.app.OrgID, user.Name, user.Password)
