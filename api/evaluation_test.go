@@ -85,6 +85,21 @@ func TestRefusalDoesNotBlameAnOrganizationThatHasNoSlot(t *testing.T) {
 	full.play([]exchange{{"POST", webHost + "/_preview", `{"template": "x"}`, 429, "busy with the requests of others"}})
 }
 
+func TestExplainingManyLinksToALargeValueFails(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	links := numberedList(100, `{"key": "k#", "link": "organizations/acme/settings/large"}`)
+	s.play([]exchange{
+		{"POST", inAcme + "/settings/", `{"key": "large", "value": "` + strings.Repeat("x", 200_000) + `"}`, 201, ""},
+		{"POST", inAcme + "/environments/", `{"name": "A", "settings": ` + links + `}`, 201, ""},
+	})
+
+	a := s.raw("GET", inAcme+"/environments/A/explanations/", "")
+	if a.status != 400 || !strings.Contains(a.body, "16 MiB") {
+		t.Errorf("%d with %d bytes: %.200s", a.status, len(a.body), a.body)
+	}
+}
+
 func TestWebhookRunFailsIfItsPropertiesAreTooLargeTogether(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

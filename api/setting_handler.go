@@ -169,10 +169,19 @@ func explainSettings(c *call, r state.Reader, at scope) (any, error) {
 	state.Admit(r, at.owner.OrgID)
 	var all []model.Explanation
 	explain := plan.Explainer(r, at.owner, c.shows(r, at))
+	size := 0
 	for _, key := range visibleKeys(r, at) {
+		state.Admit(r, at.owner.OrgID)
 		e, err := explain(key)
 		if err != nil && model.CodeOf(err) != model.NotFound {
 			return nil, err
+		}
+
+		// Links can repeat a large value thousands of times.
+		size += len(model.ToJSON(e))
+		if size > maxValueBytes {
+			return nil, model.Errorf(model.Invalid,
+				"the settings have more than %d MiB of values together: explain one key at a time", maxValueBytes>>20)
 		}
 
 		all = append(all, e)

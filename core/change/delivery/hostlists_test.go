@@ -207,6 +207,18 @@ func TestListSelectsOnlyByWhatMachinesCannotChoose(t *testing.T) {
 		`"problem":"setting \"backends\": hosts: a list of hosts cannot select by name`)
 }
 
+func TestOrganizationHasAtMostTwoHundredLists(t *testing.T) {
+	s := newListSite(t, `"description": "x"`)
+	var lists []model.Setting
+	for i := range 200 {
+		lists = append(lists, model.Setting{Key: fmt.Sprint("list", i), Hosts: "*"})
+	}
+
+	s.Refused(model.Conflict, "200 lists of hosts", func(tx *state.Tx) error {
+		return orchestrate.BulkSettings(tx, lookup.OwnerOfOrganizationID(s.Org), lists, true, delivery.Trigger{})
+	})
+}
+
 func TestListHasNoHostsOfAnotherOrganization(t *testing.T) {
 	s := newListSite(t, `"description": "x"`)
 	s.enroll("web1", "192.0.2.1")
