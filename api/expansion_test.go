@@ -264,6 +264,12 @@ func TestLargestRequestsStayWithinTheMemoryLimit(t *testing.T) {
 			s.expectWithinMemory("POST", compareInAcme, siteDeclaring(strings.Join(objects, ",")), 413, siteMemory)
 			s.expectWithinMemory("GET", inAcme+"/_export", "", 413, "more than 64 MiB")
 		},
+		"100000 files in an organization": func(s *site) {
+			s.expectWithinMemory("POST", siteApply, siteDeclaring(applicationWithTree("a", 9990, "x"), "x"), 200, "")
+			for i := range 10 {
+				s.play([]exchange{{"PUT", fmt.Sprint(inAcme, "/applications/a/_clone?name=a", i), "", 200, ""}})
+			}
+		},
 		"stored documents": func(s *site) {
 			settings := `[{"key": "k", "value": [` + jsonItems(8000, `{"":0}`) + `]}]`
 			for i := range 120 {
@@ -279,4 +285,41 @@ func TestLargestRequestsStayWithinTheMemoryLimit(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { try(newSite(t).seed()) })
 	}
+}
+
+// siteWithLongPaths returns a site of 20 KB whose application takes about 25 MB.
+func siteWithLongPaths() string {
+	entries := jsonItems(19, `{"path": "#`+strings.Repeat("/a", 510)+`", "mode": 493}`)
+	return siteDeclaring(`{"type": "application", "name": "a", "trees": {"t": [` + entries + `]},
+		"document": {"format": 2, "trees": [{"name": "t", "path": "/t"}]}}`)
+}
+
+func TestApplicationsOfAnOrganizationShareAMemoryLimit(t *testing.T) {
+	s := newSite(t).seed()
+	const clone = inAcme + "/applications/a/_clone?name="
+	const limit = "more than 128 MiB of memory"
+	s.play([]exchange{{"POST", siteApply, siteWithLongPaths(), 200, ""}})
+	peak := peakMegabytes(func() {
+		for i := range 16 {
+			if s.serveDirectly(exchange{"PUT", fmt.Sprint(clone, "copy", i), "", 0, ""}).Code != 200 {
+				return
+			}
+		}
+	})
+	if peak > 256 {
+		t.Errorf("the clones take %d MB", peak)
+	}
+
+	s.play([]exchange{
+		{"PUT", clone + "b", "", 403, limit},
+		{"PUT", "/quotas/acme", `{"bytes": 17179869184}`, 200, ""},
+		{"PUT", clone + "b", "", 200, ""},
+		{"PUT", clone + "c", "", 200, ""},
+		{"PUT", "/quotas/acme", `{"bytes": 1073741824}`, 200, ""},
+
+		// An organization that is above its limit can still shrink.
+		{"PUT", inAcme + "/applications/c", `{"trees": []}`, 200, ""},
+		{"DELETE", inAcme + "/applications/c", "", 204, ""},
+		{"PUT", clone + "c", "", 403, limit},
+	})
 }

@@ -57,9 +57,13 @@ func changesInFlight(r state.Reader, orgID string) int {
 
 // CheckQuota returns Forbidden if the hosts, applications, changes or bytes that a transaction adds would exceed an
 // organization's quota. Call it after the last write, and after BeginRollout, because it delivers the remaining writes
-// in order to count their changes. Its reads are untracked, because otherwise all writes in an organization would
+// in order to count their changes. Most reads are untracked, because otherwise all writes in an organization would
 // conflict. Concurrent transactions can therefore exceed the quota slightly.
 func CheckQuota(tx *state.Tx) error {
+	if err := checkApplicationMemory(tx); err != nil {
+		return err
+	}
+
 	if err := delivery.Deliver(tx); err != nil {
 		return err
 	}
