@@ -270,6 +270,24 @@ func TestLargestRequestsStayWithinTheMemoryLimit(t *testing.T) {
 				s.play([]exchange{{"PUT", fmt.Sprint(inAcme, "/applications/a/_clone?name=a", i), "", 200, ""}})
 			}
 		},
+		"replaced versions of an application": func(s *site) {
+			s.play([]exchange{
+				{"POST", siteApply, siteWithLongPaths(), 200, ""},
+				{"POST", inAcme + "/settings/", `{"key": "port", "value": "1"}`, 201, ""},
+			})
+
+			peak := peakMegabytes(func() {
+				for i := range 16 {
+					s.play([]exchange{
+						{"PUT", inAcme + "/applications/a", fmt.Sprintf(`{"description": "%d"}`, i), 200, ""},
+						{"GET", inAcme + "/settings/port/explain?check_use=true", "", 200, ""},
+					})
+				}
+			})
+			if peak > 256 {
+				s.t.Errorf("the versions take %d MB", peak)
+			}
+		},
 		"stored documents": func(s *site) {
 			settings := `[{"key": "k", "value": [` + jsonItems(8000, `{"":0}`) + `]}]`
 			for i := range 120 {

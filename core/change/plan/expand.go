@@ -89,7 +89,7 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 		digest:    state.Digest(document),
 		entries:   entryUsage(r, app),
 		setsDrift: bytes.Contains(document, []byte(`"drift":`)),
-		rowBytes:  2*len(document) + bytesPerResource*len(app.Files),
+		rowBytes:  documentMemory(document) + bytesPerResource*len(app.Document.Files) + treeMemory(&app.Document),
 	}
 
 	var readFacts []string
@@ -463,7 +463,9 @@ func (x expansion) size() int {
 		return len(x.err.Error())
 	}
 
-	return x.app.Cost.Size + bytesPerResource*len(x.app.Document.Resources())
+	withoutTrees := x.app.Document
+	withoutTrees.Trees = nil
+	return x.app.Cost.Size + bytesPerResource*len(withoutTrees.Resources()) + treeMemory(&x.app.Document)
 }
 
 // expandOnce evaluates the defaults and fields of an application with a renderer that has no data yet. It does not use
