@@ -1,7 +1,11 @@
 package revision_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"maps"
+	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/core/change/delivery"
@@ -142,4 +146,35 @@ func TestRepeatingARevertedDeletionIsCalledADeletion(t *testing.T) {
 	f.Do(f.createRole("front", "env:Prod", "web"))
 	f.Do(f.revert(f.commit(f.deleteRole("front"))))
 	f.ExpectError(f.checkNoUndo(f.deleteRole("front")), model.Conflict, "repeat the deletion of role front")
+}
+
+func TestSearchForRevertedLinesEndsWithItsRequest(t *testing.T) {
+	f := newFixture(t)
+	f.Do(f.revert(f.commit(f.SetTemplate("bad\n"))))
+	tx, _ := f.try(f.SetTemplate("good\n"))
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	tx.SetAdmission(func(string) (context.Context, error) { return ctx, nil })
+	err := tx.Try(func(tx *state.Tx) error { return revision.CheckNoUndo(tx, f.Org, nil) })
+	if !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestFilesBeyondTheSearchForRevertedLinesNeedAReview(t *testing.T) {
+	f := newFixture(t)
+	id := f.App(`{"name": "big", "files": [{"name": "a", "path": "/a"}, {"name": "b", "path": "/b"},
+		{"name": "c", "path": "/c"}, {"name": "d", "path": "/d"}]}`)
+	upload := func(text string) coretest.Write {
+		content := []byte(strings.Repeat("\xff", 6<<20) + text)
+		files := map[string][]byte{"a": content, "b": content, "c": content, "d": content}
+		return func(tx *state.Tx) error { return orchestrate.PutFileContents(tx, f.Org, id, maps.All(files)) }
+	}
+
+	f.Do(upload("good"))
+	f.Do(f.revert(f.commit(upload("bad"))))
+	tx, _ := f.try(upload("corrected"))
+	f.Must(revision.CheckNoUndo(tx, f.Org, nil))
+	f.ExpectJSON(state.Notes[revision.Returning](tx), "64 MiB", "/d of application big")
 }

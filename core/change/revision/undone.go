@@ -38,12 +38,16 @@ func (d Diff) CheckNoUndo(tx *state.Tx, all []*model.RevisionRow, override []int
 
 	r := tx.Untracked()
 	created := createdRows(r, d)
+	search := &lineSearch{r: r, orgID: d.OrgID}
 	for _, undone := range all {
 		if undone.Before == "" || undone.Kind == model.RevisionRevert {
 			continue
 		}
 
-		restored, edits := restoredParts(r, d, LoadDiff(r, d.OrgID, undone.Before, undone.After), created)
+		// Read outside the transaction, which would keep the applications of all these revisions in memory.
+		state.Admit(r, d.OrgID)
+		undoneDiff := LoadDiff(tx.Before(), d.OrgID, undone.Before, undone.After)
+		restored, edits := restoredParts(r, d, undoneDiff, created, search)
 		if len(restored) == 0 {
 			continue
 		}
@@ -85,7 +89,7 @@ func newReturning(undone *model.RevisionRow, number int, restored []string) Retu
 // restoredParts says what diff does in the same way as the undone diff did, such as "restore role web". edits is how
 // many things the undone diff did. created is the result of createdRows for diff.
 func restoredParts(
-	r state.Reader, diff, undone Diff, created map[string]state.RowName,
+	r state.Reader, diff, undone Diff, created map[string]state.RowName, search *lineSearch,
 ) (restored []string, edits int) {
 	// An object that is created again has a new ID, and so have its settings and installations.
 	newNames := map[state.RowName]state.RowName{}
@@ -112,7 +116,7 @@ func restoredParts(
 			bad:     withLiveParts(r, undoneName, undone.After.Row(r, undoneName)),
 		}
 
-		repeated, count := rows.repeatedEdits(r, newIDs)
+		repeated, count := rows.repeatedEdits(r, newIDs, search)
 		edits += count
 		for _, what := range repeated {
 			restored = append(restored, what+diff.Describe(r, name))
@@ -142,7 +146,9 @@ type rowVersions struct {
 
 // repeatedEdits begins a description of each part of the row that the new writes change as the undone revision did.
 // edits is how many parts that revision has changed. newIDs translates the IDs of objects that are created again.
-func (v rowVersions) repeatedEdits(r state.Reader, newIDs *strings.Replacer) (repeated []string, edits int) {
+func (v rowVersions) repeatedEdits(
+	r state.Reader, newIDs *strings.Replacer, search *lineSearch,
+) (repeated []string, edits int) {
 	old := partsOf(r, v.old)
 	current := partsOf(r, v.current)
 	good := partsOf(r, v.good)
@@ -157,18 +163,23 @@ func (v rowVersions) repeatedEdits(r state.Reader, newIDs *strings.Replacer) (re
 		}
 	}
 
+	files := v.editedFiles()
 	for _, part := range model.Union(slices.Collect(maps.Keys(good)), slices.Collect(maps.Keys(bad))) {
 		if bytes.Equal(good[part], bad[part]) {
 			continue
 		}
 
 		edits++
+		file, isEdited := files[part]
 		switch isRestored := bytes.Equal(current[part], bad[part]) && !bytes.Equal(old[part], bad[part]); {
 		case isRestored && current[part] == nil:
 			repeated = append(repeated, "repeat the deletion of "+part)
 		case isRestored:
 			repeated = append(repeated, "restore "+part)
-		case v.restoresLines(r, part):
+		case isEdited && search.readBytes > maxSearchedBytes:
+			repeated = append(repeated, fmt.Sprintf("possibly restore lines (only %d MiB of files are compared) in %s",
+				maxSearchedBytes>>20, strings.TrimPrefix(part, model.TypeFiles+" ")))
+		case isEdited && search.restoresLines(file):
 			repeated = append(repeated, "restore lines in "+strings.TrimPrefix(part, model.TypeFiles+" "))
 		case old[part] == nil && bad[part] != nil && newIDs.Replace(string(bad[part])) == string(current[part]):
 			edits-- // whether this is corrected depends only on the objects that it refers to
@@ -178,50 +189,75 @@ func (v rowVersions) repeatedEdits(r state.Reader, newIDs *strings.Replacer) (re
 	return repeated, edits
 }
 
-// restoresLines reports whether a key of partsOf is a file that gains all the lines that the undone revision added to
-// it. A file that lacks one of those lines counts as corrected.
-func (v rowVersions) restoresLines(r state.Reader, part string) bool {
+// fileVersions has the digests of a file's content in rowVersions.
+type fileVersions struct{ old, current, good, bad string }
+
+// editedFiles returns the files whose content both the undone revision and the new writes change, by their keys in
+// partsOf.
+func (v rowVersions) editedFiles() map[string]fileVersions {
 	bad, ok := v.bad.(*model.ApplicationRow)
 	if !ok {
-		return false
-	}
-
-	i := slices.IndexFunc(bad.Document.Files, func(file model.File) bool { return partOf(file.Ref()) == part })
-	lines := func(row state.Row) map[string]bool {
-		if app, ok := row.(*model.ApplicationRow); ok && i >= 0 {
-			return linesOf(r, bad.OrgID, app.Files[bad.Document.Files[i].Name].Content)
-		}
-
 		return nil
 	}
 
-	added := lines(bad)
-	removeLines(added, lines(v.good))
-	removeLines(added, lines(v.old))
-	if len(added) == 0 {
-		return false
+	files := map[string]fileVersions{}
+	for _, file := range slices.Backward(bad.Document.Files) { // the first file with a path takes precedence
+		digest := func(row state.Row) string {
+			if app, ok := row.(*model.ApplicationRow); ok {
+				return app.Files[file.Name].Content
+			}
+
+			return ""
+		}
+
+		versions := fileVersions{old: digest(v.old), current: digest(v.current), good: digest(v.good), bad: digest(bad)}
+		if versions.old != versions.current && versions.good != versions.bad {
+			files[partOf(file.Ref())] = versions
+		}
 	}
 
-	removeLines(added, lines(v.current))
-	return len(added) == 0
+	return files
 }
 
 func partOf(ref model.ResourceRef) string { return ref.Type + " " + ref.Key + " of " }
 
-// linesOf returns the lines of a stored content without surrounding spaces. It omits blank lines.
-func linesOf(r state.Reader, orgID, digest string) map[string]bool {
-	lines := map[string]bool{}
-	content, _ := state.Content(r, orgID, digest) // a missing content has no lines
-	for line := range strings.Lines(string(content)) {
-		lines[strings.TrimSpace(line)] = true
-	}
+// maxSearchedBytes limits the contents that one lineSearch reads. Further files count as restored, so that someone
+// reviews them.
+const maxSearchedBytes = 64 << 20
 
-	delete(lines, "")
-	return lines
+// lineSearch looks for the lines of undone revisions in the files of one request.
+type lineSearch struct {
+	r         state.Reader
+	orgID     string
+	readBytes int
 }
 
-func removeLines(lines, removed map[string]bool) {
-	maps.DeleteFunc(lines, func(line string, _ bool) bool { return removed[line] })
+// restoresLines reports whether a file gains all the lines that the undone revision added to it. A file that lacks one
+// of those lines counts as corrected.
+func (s *lineSearch) restoresLines(file fileVersions) bool {
+	added := map[string]bool{}
+	remove := func(line string) { delete(added, line) }
+	s.eachLine(file.bad, func(line string) { added[line] = true })
+	s.eachLine(file.good, remove)
+	s.eachLine(file.old, remove)
+	if len(added) == 0 {
+		return false
+	}
+
+	s.eachLine(file.current, remove)
+	return len(added) == 0
+}
+
+// eachLine calls f with the lines of a stored content, without surrounding spaces. It omits blank lines.
+func (s *lineSearch) eachLine(digest string, f func(line string)) {
+	state.Admit(s.r, s.orgID)
+	content, _ := state.Content(s.r, s.orgID, digest) // a missing content has no lines
+	s.readBytes += len(content)
+	for line := range strings.Lines(string(content)) {
+		if trimmed := strings.TrimSpace(line); trimmed != "" {
+			f(trimmed)
+		}
+	}
 }
 
 // withoutIdentity returns the JSON of a resource or handler without the ID and the version number that the server
