@@ -87,7 +87,7 @@ func (b *budget) spendOnDifferences(differences []Difference) error {
 		}
 	}
 
-	return nil
+	return b.ctx.Err() // an abandoned comparison has no differences
 }
 
 // spendOnWrite counts what writing an object adds: the resources that its trees expand to, and the contents that are

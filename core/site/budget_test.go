@@ -31,3 +31,19 @@ func TestDigestOfOperationsDependsOnTheirFiles(t *testing.T) {
 		t.Error("other files have the same digest, so an approval would cover them")
 	}
 }
+
+func TestObjectsAreNotComparedAfterTheClientHasLeft(t *testing.T) {
+	req, _ := model.Decode[model.SiteRequest]([]byte(`{"objects": [{"type": "organization"}]}`))
+	local, _, err := decodeRequest("acme", req)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	c := &Comparison{budget: &budget{ctx: ctx}}
+	c.compare(local, &Tree{})
+	if err := c.budget.spendOnDifferences(c.differences); !errors.Is(err, context.Canceled) || len(c.differences) > 0 {
+		t.Errorf("got %v and %d differences", err, len(c.differences))
+	}
+}

@@ -162,7 +162,7 @@ func (c *Comparison) compare(local, server *Tree) {
 		}
 	}
 
-	for _, d := range withRenameFields(Compare(desired, &current), desired, onServer) {
+	for _, d := range withRenameFields(compareTrees(desired, &current, c.budget), desired, onServer) {
 		// Drop the deletions of settings, files and parameters that the site does not own, with a warning if the site
 		// describes their object. That can leave an update with nothing to do.
 		if d.Action == Update {

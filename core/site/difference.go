@@ -66,11 +66,21 @@ func (d *Difference) Title() string { return cmp.Or(d.local, d.server).Title() }
 // The differences are in an order in which they can be applied: creations and updates first, then deletions in reverse
 // order of creation. An object is only deleted if the local tree lists its collection completely.
 func Compare(local, server *Tree) []Difference {
+	return compareTrees(local, server, nil)
+}
+
+// compareTrees is like Compare, but returns nil when the request has ended. The caller must check the budget, which
+// may be nil, before it uses the result.
+func compareTrees(local, server *Tree, request *budget) []Difference {
 	onServer := server.byPath()
 	var out []Difference
 
 	// usedFirst moves each role after the roles that its selector refers to, and each environment after its source.
 	for _, o := range usedFirst(local.Objects) {
+		if request != nil && request.ctx.Err() != nil {
+			return nil
+		}
+
 		d := Difference{Action: Create, Path: o.home, local: o, server: onServer[o.home]}
 		if d.server != nil {
 			d.Action = Update
