@@ -288,6 +288,11 @@ func TestLargestRequestsStayWithinTheMemoryLimit(t *testing.T) {
 				s.t.Errorf("the versions take %d MB", peak)
 			}
 		},
+		"many long files in a dry run": func(s *site) {
+			content := strings.Repeat("\n", 190_000)
+			s.expectWithinMemory("POST", siteApply, siteDeclaring(applicationOfCopies("a", 30, content), content), 200, "")
+			s.expectWithinMemory("POST", web1+"/applications/?dry_run=true", `{"application": "a"}`, 200, "limit of 4 MiB")
+		},
 		"stored documents": func(s *site) {
 			settings := `[{"key": "k", "value": [` + jsonItems(8000, `{"":0}`) + `]}]`
 			for i := range 120 {

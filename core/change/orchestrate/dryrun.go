@@ -22,7 +22,6 @@ import (
 // Limits of a dry run.
 const (
 	maxDryRunHosts = 100              // hosts shown with their steps
-	maxDryRunDiffs = 4 << 20          // total size of all diffs, in bytes
 	maxDryRunCheck = 10 * time.Second // time for checking the hosts that are not shown
 )
 
@@ -239,7 +238,7 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 		byHost[c.HostID] = append(byHost[c.HostID], lookup.WithTasks(tx, c))
 	}
 
-	budget := maxDryRunDiffs // shared by all hosts
+	budget := plan.MaxDryRunDiffs // shared by all hosts
 	machines := delivery.NewMachines(tx)
 	for _, place := range shown {
 		if err := ctx.Err(); err != nil {

@@ -128,6 +128,10 @@ func (o *HostPlan) unknownProperties() string {
 // maxFileDiff is the maximum size of a diff in bytes.
 const maxFileDiff = 64 << 10
 
+// MaxDryRunDiffs is the total size of a dry run's diffs in bytes. Each compared line counts as one more byte, because a
+// diff takes time even if it turns out to be short, or too long to show.
+const MaxDryRunDiffs = 4 << 20
+
 // HostPlan describes the changes of one host for a dry run.
 type HostPlan struct {
 	Before     revision.View // the view before the write
@@ -275,6 +279,7 @@ func (o *HostPlan) hasApplied(task *model.Task) bool {
 // diff renders a task's file, or the attributes of another kind of resource, in the states before and after the
 // request, with secrets masked, and returns a unified diff. If there is no diff to show, note may say why.
 func (o *HostPlan) diff(task *model.Task) (diff, note string) {
+	state.Admit(o.After, o.Host.OrgID)
 	before, after := o.sidesOf(task)
 	old, existed, err := o.text(before, task)
 	if err != nil {
@@ -351,6 +356,15 @@ func (o *HostPlan) unifiedDiff(path string, prev, cur []byte, existed, exists bo
 
 	if !exists {
 		to = "/dev/null"
+	}
+
+	if !bytes.Equal(prev, cur) {
+		if *o.Budget <= 0 {
+			return "", fmt.Sprintf("not shown: the diffs have reached their limit of %d MiB", MaxDryRunDiffs>>20)
+		}
+
+		lines := bytes.Count(prev, []byte("\n")) + bytes.Count(cur, []byte("\n"))
+		defer func() { *o.Budget -= lines }() // afterward, so that this diff is still shown
 	}
 
 	diff, err := textdiff.Unified(from, to, string(prev), string(cur))

@@ -124,6 +124,7 @@ func (o *HostPlan) compareTrees(before, after []model.TreeEntry) (diffs, note st
 func (o *HostPlan) treeFileDiff(name string, old, current model.TreeEntry) string {
 	type key struct{ name, old, current string }
 	diff := state.Cached(o.After, key{name, old.Digest, current.Digest}, func() string {
+		state.Admit(o.After, o.Host.OrgID)
 		from, _ := state.Content(o.After, o.Host.OrgID, old.Digest)
 		to, _ := state.Content(o.After, o.Host.OrgID, current.Digest)
 		if len(from)+len(to) > maxWrittenBytes {
