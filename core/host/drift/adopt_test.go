@@ -216,3 +216,17 @@ func TestAdoptionLeavesTemplatesOfFormat2Alone(t *testing.T) {
 		t.Errorf("the file is %q", got)
 	}
 }
+
+func TestFileWithTooManyLinesIsNotAdopted(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	for template, onMachine := range map[string]string{
+		"a\n":                          strings.Repeat("\n", 200_001),
+		`${""?left_pad(200001, "\n")}`: "a\n",
+	} {
+		s.Do(s.SetTemplate(template))
+		s.Settle()
+		s.editSiteConf(onMachine)
+		s.ExpectError(s.Try(s.adopt("site.conf", new(model.Adoption))), model.Conflict, "more than 200000 lines")
+	}
+}

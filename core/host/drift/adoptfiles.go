@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freemarker"
 	"github.com/muster-hq/muster/internal/freemarker/unrender"
+	"github.com/muster-hq/muster/internal/textdiff"
 )
 
 // maxContent is the size in bytes of the largest file whose content is adopted.
@@ -86,6 +87,11 @@ func (p *Proposal) checkContent(f *model.File, old []byte) error {
 		return errors.New("the file is larger than 1 MiB: copy it with muster host inspect and muster app edit --upload")
 	}
 
+	// Nobody could review the adoption without its diff.
+	if err := textdiff.Check(string(old), string(p.Content)); err != nil {
+		return fmt.Errorf("%w: copy the file with muster host inspect and muster app edit --upload", err)
+	}
+
 	versions, err := plan.VersionsOf(p.tx, p.app.OrgID, p.Host.ID, p.app.Name, f.Name, p.See)
 	if err != nil {
 		return err
@@ -132,6 +138,17 @@ func (p *Proposal) templateOf(text string, o freemarker.Options, see resolve.See
 // Where a difference comes from a setting, it adds an override for this host to the proposal instead of editing the
 // template. It returns an error if the difference cannot be traced back to the template.
 func (p *Proposal) carry(t unrender.Template, observed string) (string, error) {
+	// Carry compares the output with observed, and a short template can render millions of lines.
+	render := t.Render
+	t.Render = func(text string, replaced unrender.Settings) (string, error) {
+		output, err := render(text, replaced)
+		if err != nil {
+			return "", err
+		}
+
+		return output, textdiff.Check(output, observed)
+	}
+
 	text, changed, err := t.Carry(observed)
 	if err != nil {
 		return "", fmt.Errorf("%w: edit the template or its settings by hand, reapply or waive", err)
