@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -15,26 +14,16 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// numberedList returns a JSON list of n copies of item, in which # stands for the index.
-func numberedList(n int, item string) string {
-	items := make([]string, n)
-	for i := range items {
-		items[i] = strings.ReplaceAll(item, "#", strconv.Itoa(i))
-	}
-
-	return "[" + strings.Join(items, ",") + "]"
-}
-
 func TestExpensiveSchemasFailWithTheirLimit(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	alternatives := func(n int) string {
-		return `{"key": "k", "value": ` + numberedList(6000, "0") +
-			`, "schema": {"items": {"anyOf": ` + numberedList(n, "false") + `}}}`
+		return `{"key": "k", "value": [` + jsonItems(6000, "0") +
+			`], "schema": {"items": {"anyOf": [` + jsonItems(n, "false") + `]}}}`
 	}
 
 	parameters := func(n int, fields string) string {
-		return `{"format": 2, "name": "a", "parameters": ` + numberedList(n, `{"key":"p#"`+fields+`}`) + `}`
+		return `{"format": 2, "name": "a", "parameters": [` + jsonItems(n, `{"key":"p#"`+fields+`}`) + `]}`
 	}
 
 	for name, c := range map[string]struct{ path, body, want string }{
@@ -43,7 +32,7 @@ func TestExpensiveSchemasFailWithTheirLimit(t *testing.T) {
 		"tiny numbers": {
 			"/applications/",
 			parameters(100, `, "value": "1e-999999", "schema": {"type": "number", "allOf": `+
-				numberedList(440, `{"minimum": 0}`)+`}`),
+				`[`+jsonItems(440, `{"minimum": 0}`)+`]}`),
 			"exponent",
 		},
 		"many patterns": {
@@ -70,8 +59,8 @@ func TestOnlyExpensiveSchemaChecksNeedASlot(t *testing.T) {
 
 	setting := `{"key": "k#", "value": "` + strings.Repeat("a", 500) + `", "schema": {"pattern": "^a{1,900}$"}}`
 	full.play([]exchange{
-		{"POST", inAcme + "/environments/", `{"name": "A", "settings": ` + numberedList(1, setting) + `}`, 201, ""},
-		{"POST", inAcme + "/environments/", `{"name": "B", "settings": ` + numberedList(20, setting) + `}`, 429, ""},
+		{"POST", inAcme + "/environments/", `{"name": "A", "settings": [` + jsonItems(1, setting) + `]}`, 201, ""},
+		{"POST", inAcme + "/environments/", `{"name": "B", "settings": [` + jsonItems(20, setting) + `]}`, 429, ""},
 	})
 }
 
@@ -88,7 +77,7 @@ func TestRefusalDoesNotBlameAnOrganizationThatHasNoSlot(t *testing.T) {
 func TestExplainingManyLinksToALargeValueFails(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	links := numberedList(100, `{"key": "k#", "link": "organizations/acme/settings/large"}`)
+	links := "[" + jsonItems(100, `{"key": "k#", "link": "organizations/acme/settings/large"}`) + "]"
 	s.play([]exchange{
 		{"POST", inAcme + "/settings/", `{"key": "large", "value": "` + strings.Repeat("x", 200_000) + `"}`, 201, ""},
 		{"POST", inAcme + "/environments/", `{"name": "A", "settings": ` + links + `}`, 201, ""},
@@ -113,7 +102,7 @@ func TestWebhookRunFailsIfItsPropertiesAreTooLargeTogether(t *testing.T) {
 	hook := func(count int, path string) string {
 		return fmt.Sprintf(`{"name": "w", "protocol": "HTTP", "serverName": "127.0.0.1", "port": %d, "properties": %s}`,
 			netip.MustParseAddrPort(server.Listener.Addr().String()).Port(),
-			numberedList(count, `{"name": "p#", "jsonPath": "`+path+`"}`))
+			"["+jsonItems(count, `{"name": "p#", "jsonPath": "`+path+`"}`)+"]")
 	}
 
 	newSite(t, func(c *api.Config) { c.Hooks = sender }).seed().play([]exchange{

@@ -144,9 +144,10 @@ func TestSmallRequestsDoNotExpandBeyondTheMemoryLimit(t *testing.T) {
 			body := siteDeclaring(jsonItems(1_000_000, "{}"))
 			s.expectWithinMemory("POST", compareInAcme, body, 413, "more than 1500000 values")
 		},
-		"many parameters": func(s *site) {
-			body := `{"name": "a", "parameters": [` + jsonItems(10_001, `{"name": "p#", "key": "p#"}`) + `]}`
-			s.expectWithinMemory("POST", inAcme+"/applications/", body, 413, "more than 10000 parameters")
+		"many parts": func(s *site) {
+			body := `{"name": "a", "packages": [` + jsonItems(10_001, `{"name": "p#"}`) + `]}`
+			s.expectWithinMemory("POST", inAcme+"/applications/", body, 413, "more than 10000")
+			s.expectWithinMemory("POST", web1+"/_preview", `{"document": `+body+`}`, 413, "more than 10000")
 		},
 		"long key": func(s *site) {
 			s.expectWithinMemory("POST", compareInAcme, `{"`+strings.Repeat("k", 1<<20)+`": 1e999}`, 400, "65536 bytes")

@@ -3,6 +3,7 @@ package api
 import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/appyaml"
+	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/core/lookup"
@@ -147,6 +148,10 @@ func previewApplication(c *call, r state.Reader, at scope, doc spec.Preview) (an
 	}
 
 	if doc.Document != nil {
+		if err := orchestrate.CheckPartCount(doc.Document); err != nil {
+			return nil, err
+		}
+
 		if err := appformat.Translate(doc.Document); err != nil {
 			return nil, err
 		}

@@ -37,11 +37,11 @@ func checkUnlocked(k model.TemplatedRow) error {
 
 // putTemplated validates and stores an application, platform or distribution.
 func putTemplated(tx *state.Tx, k model.TemplatedRow) error {
-	if err := checkPartCount(k); err != nil {
-		return err
-	}
-
 	if a, ok := k.(*model.ApplicationRow); ok {
+		if err := CheckPartCount(&a.Document); err != nil {
+			return err
+		}
+
 		if err := appformat.Translate(&a.Document); err != nil {
 			return err
 		}
@@ -86,8 +86,10 @@ func cloneOf[T any](doc T) (T, error) { return model.Decode[T](model.ToJSON(doc)
 // parameters. It returns a NotFound error if the organization does not exist, and an Invalid error with one message per
 // mistake.
 func checkNew(tx *state.Tx, k model.TemplatedRow) error {
-	if err := checkPartCount(k); err != nil {
-		return err
+	if a, ok := k.(*model.ApplicationRow); ok {
+		if err := CheckPartCount(&a.Document); err != nil {
+			return err
+		}
 	}
 
 	if _, err := lookup.OrganizationByID(tx, k.Base().OrgID); err != nil {
