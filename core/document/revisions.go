@@ -90,6 +90,7 @@ func (c *RevisionChanges) findSecrets() {
 	c.secretSettings = map[state.RowName]bool{}
 	names := c.diff.Names()
 	for _, version := range append(revision.Versions(c.latest, c.row.OrgID), c.before, c.after) {
+		state.Admit(c.latest, c.row.OrgID)
 		c.addSecretParameters(version)
 		for _, name := range names {
 			row, _ := state.GetRow(version, name.Table, name.Key)
@@ -101,6 +102,7 @@ func (c *RevisionChanges) findSecrets() {
 	// revisions in between know that it is a secret.
 	for _, later := range revision.Newest(c.latest, c.row.OrgID, 0) {
 		if later.Before != "" && mayShareRows(later, c.row) {
+			state.Admit(c.latest, c.row.OrgID)
 			c.addSecretsOf(revision.LoadDiff(c.latest, later.OrgID, later.Before, later.After), names)
 		}
 
@@ -162,6 +164,7 @@ func (c *RevisionChanges) Objects(withDiffs bool) (objects []model.RevisionObjec
 		case len(objects) >= maxRevisionObjects:
 			more++
 		case withDiffs:
+			state.Admit(c.latest, c.row.OrgID)
 			objects = append(objects, c.compareRows(c.diff.Describe(c.latest, name), old, current)...)
 		default:
 			objects = append(objects, model.RevisionObject{
