@@ -294,6 +294,18 @@ func TestLargestRequestsStayWithinTheMemoryLimit(t *testing.T) {
 			s.expectWithinMemory("POST", siteApply, siteDeclaring(applicationOfCopies("a", 30, content), content), 200, "")
 			s.expectWithinMemory("POST", web1+"/applications/?dry_run=true", `{"application": "a"}`, 200, "limit of 4 MiB")
 		},
+		"one schema in many settings": func(s *site) {
+			parameter := `{"name": "k", "key": "k", "schema": {"description": "` + strings.Repeat("d", 200_000) + `"}}`
+			environments := jsonItems(100,
+				`{"type": "environment", "name": "@#", "document": {"settings": [{"key": "k", "value": "v"}]}}`)
+			for _, name := range strings.Fields("a b c d e f g h") {
+				body := strings.NewReplacer("@", name, `"s"`, `"`+name+`"`).Replace(siteDeclaring(environments))
+				s.play([]exchange{{"POST", siteApply, body, 200, ""}})
+			}
+
+			s.play([]exchange{{"POST", inAcme + "/applications/", `{"name": "a", "parameters": [` + parameter + `]}`, 201, ""}})
+			s.expectWithinMemory("GET", inAcme+"/tree/settings/", "", 413, "more than 64 MiB")
+		},
 		"stored documents": func(s *site) {
 			settings := `[{"key": "k", "value": [` + jsonItems(8000, `{"":0}`) + `]}]`
 			for i := range 120 {

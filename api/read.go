@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/jsonsize"
 )
 
 // authorizeRead checks the caller's permissions for a read, stores the scope in c.at, and returns the view to read
@@ -138,6 +139,11 @@ func readResponse(c *call, view *state.View) (reply, error) {
 		return reply{}, err
 	}
 
+	if jsonsize.Encoded(value, maxResponseBytes) > maxResponseBytes {
+		return reply{}, model.Errorf(model.TooLarge,
+			"the response would have more than %d MiB: read its objects or settings one at a time", maxResponseBytes>>20)
+	}
+
 	response, err := c.encode(value)
 	if err == nil && response.status == http.StatusOK && response.kind != "" {
 		response.tag = tagOf(view.Epoch(), response)
@@ -145,6 +151,10 @@ func readResponse(c *call, view *state.View) (reply, error) {
 
 	return response, err
 }
+
+// maxResponseBytes limits the data in the response to a read. It applies before the response is encoded, because
+// thousands of items can share one large value or schema.
+const maxResponseBytes = 64 << 20
 
 // isSameResponse reports whether two responses look the same to the caller.
 func isSameResponse(a reply, aErr error, b reply, bErr error) bool {

@@ -49,6 +49,11 @@ func (b *budget) spend(size int) error {
 	return b.check(0)
 }
 
+// checkEncoding is like check for the memory that encoding a value as JSON takes.
+func (b *budget) checkEncoding(value any) error {
+	return b.check(encodingCopies * jsonsize.Encoded(value, maxMemory))
+}
+
 // documentBytes estimates the memory of a decoded JSON document.
 func documentBytes(doc []byte) int {
 	return jsonsize.ValueBytes*jsonsize.Values(doc) + jsonsize.Escaped(doc) +

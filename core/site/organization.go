@@ -115,6 +115,10 @@ func (l *loader) read(op Operation) (*ordered.Object, error) {
 		return nil, err
 	}
 
+	if err := l.budget.checkEncoding(value); err != nil {
+		return nil, err
+	}
+
 	text := model.ToJSON(value)
 	op.object.documentBytes += documentBytes(text)
 	if err := l.budget.check(op.object.documentBytes); err != nil {
@@ -280,6 +284,10 @@ func (l *loader) childNames(owner *Object, t model.Type) ([]string, error) {
 
 	value, err := l.Read(owner.op(t.Route + ".list").withFlag("obfuscate"))
 	if err != nil {
+		return nil, err
+	}
+
+	if err := l.budget.checkEncoding(value); err != nil {
 		return nil, err
 	}
 

@@ -20,3 +20,19 @@ func TestEscapedSizeMatchesTheEncoder(t *testing.T) {
 		t.Errorf("got %d bytes for %s", got, encoded)
 	}
 }
+
+func TestEncodedCountsSharedDataEachTimeAndSkipsHiddenFields(t *testing.T) {
+	data := make(json.RawMessage, 999)
+	item := &struct {
+		Shown      json.RawMessage
+		Hidden     json.RawMessage `json:"-"`
+		unexported json.RawMessage
+	}{data, data, data}
+
+	value := map[string][]any{"<": {item, item, item}}
+	for limit, want := range map[int]int{10_000: 3006, 1500: 2006} {
+		if got := Encoded(value, limit); got != want {
+			t.Errorf("got %d with the limit %d, want %d", got, limit, want)
+		}
+	}
+}
