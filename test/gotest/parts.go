@@ -44,7 +44,8 @@ func slowPart() part {
 			// These try every route or command in many ways, or reach a limit.
 			untagged("./api", "TestHostileInputOnEveryRoute", "TestRandomPlansMatchWrites", "TestProposedEditsReveal*",
 				"TestEachGroupCanDo*", "TestEveryReadCosts*", "TestDeletingManyHosts", "TestDeletionTooLarge*",
-				"TestLongLinkChains", "TestNoRouteGoesAroundAGate", "TestEveryWriteIsBoundByItsPlan"),
+				"TestLongLinkChains", "TestNoRouteGoesAroundAGate", "TestEveryWriteIsBoundByItsPlan",
+				"TestSmallRequestsDoNotExpand*", "Test*ShareAMemoryLimit"),
 			untagged("./cmd/muster/internal/cli", "TestLargeSite*", "TestManyFiles*", "TestEvery*HasAnEffect"),
 			untagged("./core/change/orchestrate", "Test*Thousands*", "TestFilesBeyondTheLimitsAreRefused"),
 			untagged("./core/change/plan", "TestPreviewFailsWhenItsTemplatesExhaust*"),
@@ -266,7 +267,9 @@ func fullParts() []part {
 			name:    "load",
 			summary: "floods, thousands of hosts and hostile clients, and the tests of the benchmarks",
 			setup:   []string{setupLab},
-			tests:   []selector{load("./..."), untagged("./test/bench/...")},
+			tests: []selector{
+				load("./..."), untagged("./test/bench/..."), untagged("./api", "TestLargestRequestsStayWithinTheMemoryLimit"),
+			},
 		},
 		{
 			name:    "timing",
