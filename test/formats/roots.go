@@ -111,6 +111,7 @@ func namedFormats() map[string]string {
 		"agent/keys":          "agent.keys",
 		"agent/launch-report": "agent/session.launchReport",
 		"agent/originals":     "agent/ownership.record",
+		"agent/owner":         "agent/sys.ownerNote",
 		"agent/package-times": "agent/updates.period",
 		"agent/pause":         "agent.localPause",
 		"agent/playbook":      "agent/resource/playbooks.record",
