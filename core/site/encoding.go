@@ -269,22 +269,31 @@ func fillContents(memory *budget, objects []*Object, known Contents, sent [][]by
 	}
 
 	for _, o := range objects {
-		for name, digest := range o.digests {
-			o.Contents[name] = known[digest]
-		}
-
-		for name, tree := range o.Trees {
-			if o.Trees[name], err = filetree.FromEntries(tree.Entries, known); err != nil {
-				return nil, err
-			}
-
-			if err := memory.spendOnTree(name, o.Trees[name]); err != nil {
-				return nil, err
-			}
+		if err := o.fill(memory, known); err != nil {
+			return nil, err
 		}
 	}
 
 	return nil, nil
+}
+
+// fill adds the contents of a decoded object, which must all be in known, and builds its trees.
+func (o *Object) fill(memory *budget, known Contents) (err error) {
+	for name, digest := range o.digests {
+		o.Contents[name] = known[digest]
+	}
+
+	for name, tree := range o.Trees {
+		if o.Trees[name], err = filetree.FromEntries(tree.Entries, known); err != nil {
+			return err
+		}
+
+		if err := memory.spendOnTree(name, o.Trees[name]); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // contentDigests returns the digests of the files of a decoded object, including the files in its trees.

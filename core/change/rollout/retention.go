@@ -67,11 +67,9 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store delivery.Store) (deleted 
 	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
 		// Read an organization's rollouts again only if one has reached an age limit, or if any has changed.
 		orgDue, hasDue := c.due[orgID]
-		orgRange := model.ObjectsOf(orgID)
 		isDue := hasDue && !view.Now().Before(orgDue)
-		hasChanged := state.RangeChanged[model.RolloutRow](changed, orgRange) ||
-			state.RangeChanged[model.StagedRunRow](changed, orgRange) ||
-			state.RangeChanged[model.RevisionRow](changed, orgRange)
+		hasChanged := hasHistoryChanged(changed, orgID)
+
 		const work = "delete old rollouts"
 		err := view.Guard().Isolate(work, orgID, func() (err error) {
 			keep := maxRollouts
@@ -106,6 +104,13 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store delivery.Store) (deleted 
 	c.due = due
 	c.stored = stored
 	return deleted, min(cleanInterval, c.rolloutAge()/10), nil
+}
+
+func hasHistoryChanged(changed *state.Difference, orgID string) bool {
+	orgRange := model.ObjectsOf(orgID)
+	return state.RangeChanged[model.RolloutRow](changed, orgRange) ||
+		state.RangeChanged[model.StagedRunRow](changed, orgRange) ||
+		state.RangeChanged[model.RevisionRow](changed, orgRange)
 }
 
 func (c *Cleaner) rolloutAge() time.Duration { return min(cmp.Or(c.RolloutAge, maxAge), maxAge) }

@@ -141,7 +141,7 @@ func (g *guard) status(name string) (fileStatus, error) {
 // list adds the files of the site's repository to g.files, and the files of the nested repositories that contain dir.
 func (g *guard) list(dir string) (err error) {
 	if g.listed[dir] || g.gitFailure != nil {
-		return nil
+		return nil //nolint:nilerr // status has a rule for machines where git doesn't work
 	}
 
 	switch {
