@@ -118,12 +118,17 @@ func auditFileRead(c *call, at scope, path string) error {
 // addMachineDiffs makes the diffs of a plan start from the files on the machines, where those are not what Muster last
 // wrote. tried is the transaction of the dry run. If a file is not read, its task says why.
 func addMachineDiffs(c *call, r state.Reader, tried *state.Tx, at scope, p *model.Plan) {
+	refusal := "reading it requires the shell permission"
+	if c.flag(spec.ParamNoHostFiles, false) {
+		refusal = "this plan reads no files on hosts, because they may hold secrets"
+	}
+
 	readsLeft := maxDryRunReads
 	for _, h := range p.Hosts {
 		hostScope, mayRead := diffScope(c, r, at, h)
 		if !mayRead {
 			for _, task := range tasksOf(h, func(task *model.PlanTask) bool { return task.DiffersOnMachine }) {
-				noteUnread(task, "reading it requires the shell permission")
+				noteUnread(task, refusal)
 			}
 
 			continue
@@ -235,5 +240,6 @@ func diffScope(c *call, r state.Reader, at scope, h model.PlanHost) (scope, bool
 		return at, false
 	}
 
-	return at, c.srv.cfg.Agents != nil && at.grants.At(at.env.ID, at.host.ID).Has(model.PermShell)
+	mayRead := at.grants.At(at.env.ID, at.host.ID).Has(model.PermShell) && !c.flag(spec.ParamNoHostFiles, false)
+	return at, c.srv.cfg.Agents != nil && mayRead
 }

@@ -30,7 +30,7 @@ const planIDBytes = 16
 // unplannedParams returns the query parameters that do not affect what a request does, and so may differ between the
 // request and its dry run.
 func unplannedParams() []string {
-	return []string{"dry_run", spec.ParamPlan, "wait", "obfuscate", "at", "emergency"}
+	return []string{"dry_run", spec.ParamPlan, "wait", "obfuscate", "at", "emergency", spec.ParamNoHostFiles}
 }
 
 // triedPlan is the part of a dry run's result that a later request can be bound to.

@@ -3860,6 +3860,7 @@ func (c *Client) StartRollout(ctx context.Context, org string, body model.Action
 //
 // Options:
 //   - [WithNoRepair]: Deliver only the edits: don't retry failed work, restore drift or continue rollouts.
+//   - [WithNoHostFiles]: In a dry run, read no files on hosts, as if you lacked the shell permission.
 //   - [WithBatch]: Roll out to hosts in waves of this size: a number, or a percentage such as 25%.
 //   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
 //   - [WithCanary]: Host that receives the change before all others.
@@ -5365,6 +5366,9 @@ func WithName(value string) Option { return withQuery("name", value) }
 
 // WithNoDelete sets the query parameter no_delete.
 func WithNoDelete(value bool) Option { return withQuery("no_delete", value) }
+
+// WithNoHostFiles sets the query parameter no_host_files.
+func WithNoHostFiles(value bool) Option { return withQuery("no_host_files", value) }
 
 // WithNoRepair sets the query parameter no_repair.
 func WithNoRepair(value bool) Option { return withQuery("no_repair", value) }

@@ -130,7 +130,7 @@ func rollouts() []Section {
 			Status:   200,
 			Body:     jsonOf[model.SiteRequest](),
 			Response: jsonOf[model.Site](),
-			Query:    waveParams(noRepairParam()),
+			Query:    waveParams(noRepairParam(), noHostFilesParam()),
 			Func:     "ApplySite",
 			Doc:      "applies a site in one transaction, with one rollout and one change per host.",
 		},
@@ -360,4 +360,11 @@ type TimelineEntry struct {
 type Timeline struct {
 	Count int             `json:"count"`
 	Items []TimelineEntry `json:"items"`
+}
+
+// ParamNoHostFiles keeps the dry run of an untrusted site from showing the files that the site names on hosts.
+const ParamNoHostFiles = "no_host_files"
+
+func noHostFilesParam() Param {
+	return param[bool](ParamNoHostFiles, "In a dry run, read no files on hosts, as if you lacked the shell permission.")
 }

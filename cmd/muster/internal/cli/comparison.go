@@ -154,12 +154,17 @@ func newComparison(s *session, dir string, secrets secretMode) (c *comparison, e
 }
 
 // siteOptions returns the options of the request that applies a site, and of its dry run.
-func siteOptions(s *session) []client.Option {
+func siteOptions(s *session) (options []client.Option) {
 	if s.on("no-repair") {
-		return []client.Option{client.WithNoRepair(true)}
+		options = append(options, client.WithNoRepair(true))
 	}
 
-	return nil
+	// A branch could declare any path on a host, to see its content in the diff.
+	if s.on("no-secrets") {
+		options = append(options, client.WithNoHostFiles(true))
+	}
+
+	return options
 }
 
 // requestPlan sets c.plan and c.refusal. It returns an error if the site could not even be compared.

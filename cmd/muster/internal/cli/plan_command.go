@@ -31,7 +31,8 @@ or failing on a host, and while a manual setting overrides the site's value.
 
 With --no-secrets, the plan reads no !sops, !vault, !env, !file or !jsonfile value, and lists the
 secrets that it didn't compare. This is the default if you lack the secrets permission, but
---detailed-exitcode accepts uncompared secrets only if you pass the flag.
+--detailed-exitcode accepts uncompared secrets only if you pass the flag. Also pass it for a branch
+that you don't trust: the plan then reads only files that Git tracks, and no files on hosts.
 
 -o markdown prints the plan as a comment for a pull request. The last line contains the plan's ID,
 which you can pass to muster apply --plan.`,
