@@ -313,6 +313,7 @@ func (w *writer) write(content []byte, a Attr) error {
 			_, err := f.Write(content)
 			return unwrapPathError(err)
 		}},
+		{OpChown, func() error { return dropInheritedAccess(f, w.dirOwner, a) }},
 		{OpChown, func() error {
 			if a.UID < 0 && a.GID < 0 {
 				return nil
@@ -348,13 +349,6 @@ func (w *writer) write(content []byte, a Attr) error {
 func (w *writer) setXattrs(f *os.File, a Attr) error {
 	if a.Xattrs != nil {
 		return a.Xattrs.replace(f)
-	}
-
-	// Through an inherited default ACL, the directory's owner could access a file that is meant for somebody else.
-	if !isTrusted(w.dirOwner) && a.UID != int(w.dirOwner) {
-		if err := removeACL(f); err != nil {
-			return err
-		}
 	}
 
 	if w.isReplaced {
@@ -541,6 +535,10 @@ func (m *Machine) initDirectory(parent directory, base, name string, a Attr) err
 
 	if a.UID < 0 && !isTrusted(parent.uid) {
 		a.UID = int(parent.uid)
+	}
+
+	if err := dropInheritedAccess(f, parent.uid, a); err != nil {
+		return err
 	}
 
 	if err := m.selinux.setLabel(fd, path.Join(parent.name, base)); err != nil {

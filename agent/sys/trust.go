@@ -116,7 +116,8 @@ func (d directory) checkOwner(name string, uid uint32) error {
 	}
 
 	return fmt.Errorf("%w: %s belongs to user %d, but its directory to user %d, who can replace it; "+
-		"use the same owner for both, or make root the directory's owner", ErrUnsafePath, name, uid, d.uid)
+		"review it, and run chown yourself so that both have the same owner or the directory belongs to root",
+		ErrUnsafePath, name, uid, d.uid)
 }
 
 // checkLink returns ErrUnsafePath if the link name in d, which belongs to uid, must not be followed.
@@ -174,6 +175,37 @@ func (d directory) checkAttributeChange(name string, fd int, st *unix.Stat_t, to
 	}
 
 	return nil
+}
+
+// dropInheritedAccess removes the group and the access control lists that the new file or directory f has inherited
+// from a user's directory, unless f is meant for that user. They can set the setgid bit or a default ACL at any time.
+// Call it before f gets its attributes a.
+func dropInheritedAccess(f *os.File, dirOwner uint32, a Attr) error {
+	if isTrusted(dirOwner) || a.UID == int(dirOwner) {
+		return nil
+	}
+
+	info, err := Stat(f)
+	if err != nil {
+		return err
+	}
+
+	if err := removeACL(f, aclName); err != nil {
+		return err
+	}
+
+	if info.Type.IsDir() {
+		if err := removeACL(f, defaultACLName); err != nil {
+			return err
+		}
+	}
+
+	// A file system that assigns the owner itself, such as NFS with root_squash, would refuse the change.
+	if int(info.GID) == os.Getegid() || !isTrusted(info.UID) {
+		return nil
+	}
+
+	return unix.Fchown(int(f.Fd()), -1, os.Getegid())
 }
 
 // isPublic reports whether everybody can read a file, or list and enter a directory.

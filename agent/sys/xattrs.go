@@ -16,6 +16,7 @@ type Xattrs map[string][]byte
 
 const (
 	aclName        = "system.posix_acl_access"
+	defaultACLName = "system.posix_acl_default"
 	capabilityName = "security.capability"
 	maxXattr       = 64 << 10 // the kernel's limit for the list of names, and for a value
 )
@@ -85,11 +86,11 @@ func (x Xattrs) set(f *os.File) error {
 
 // replace is like set, but also removes the access control list that a new file inherits from its directory.
 func (x Xattrs) replace(f *os.File) error {
-	return errors.Join(removeACL(f), x.set(f))
+	return errors.Join(removeACL(f, aclName), x.set(f))
 }
 
-func removeACL(f *os.File) error {
-	if err := unix.Fremovexattr(int(f.Fd()), aclName); err != nil && !isUnsupported(err) {
+func removeACL(f *os.File, name string) error {
+	if err := unix.Fremovexattr(int(f.Fd()), name); err != nil && !isUnsupported(err) {
 		return fmt.Errorf("remove the inherited access control list: %w", err)
 	}
 
