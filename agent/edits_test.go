@@ -83,7 +83,7 @@ func withEditRig(t *testing.T, test func(r *editRig)) {
 			w.Must(errors.Join(os.MkdirAll(filepath.Dir(r.root+name), 0o755), os.WriteFile(r.root+name, []byte(content), 0o644)))
 		}
 
-		m, err := sys.New(sys.Options{Root: r.root, Unprivileged: os.Geteuid() != 0})
+		m, err := sys.New(sys.Options{Root: r.root, State: r.state, Unprivileged: os.Geteuid() != 0})
 		w.Must(err)
 		defer m.Close()
 
@@ -372,6 +372,24 @@ func TestCreatedFileAndSectionGoWithTheirLastEntry(t *testing.T) {
 	t.Parallel()
 	expectModel(t, editing("key", 4), editing("other key", 2), editing("key", 3),
 		editing("other key", 1), editing("key", 0))
+}
+
+func TestOwnerOfAnUnchangedFileIsNotedUntilItsRelease(t *testing.T) {
+	t.Parallel()
+	withEditRig(t, func(r *editRig) {
+		dir := r.root + "/etc/app"
+		r.w.Must(os.Mkdir(dir, 0o755))
+		r.w.Must(os.Chmod(dir, 0o777))
+		r.w.Must(os.WriteFile(dir+"/a.conf", []byte("conf\n"), 0o644))
+		for _, want := range []int{1, 0} {
+			r.request(operation{kind: "install"}) // the second one uninstalls
+			r.work()
+			notes, err := filepath.Glob(r.state + "/owners/*")
+			if err != nil || len(notes) != want {
+				t.Errorf("there are %d notes, want %d (error %v):\n%s", len(notes), want, err, &r.log)
+			}
+		}
+	})
 }
 
 func TestDirectoriesInPlaceOfALinkAreNotLeftBehind(t *testing.T) {

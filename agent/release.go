@@ -123,6 +123,10 @@ func (ex *execution) release(ctx context.Context, call caller, s step, begun *jo
 		r.Changed = r.Changed || err == nil
 	}
 
+	if err == nil && plan.Forget != nil {
+		err = plan.Forget()
+	}
+
 	// After a rename, the old and the new name may refer to the same thing on the machine. Removing the old one has then
 	// also removed what an earlier step applied, so apply that again.
 	if err == nil && r.Changed {

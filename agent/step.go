@@ -105,8 +105,7 @@ func (ex *execution) prepareApply(
 	diff, err := call.check(ctx, s.Resource, s.Want)
 	note.Changes = err != nil || !diff.Empty() || isRunner(call.c)
 	if !note.Changes && !needsRestart && !diff.IsUncertain {
-		// Nothing has to change, but some resource types must still record that this resource declares an item, such as an
-		// SSH key, so that other resources do not remove it.
+		// Nothing has to change, but some resource types must still note what they now manage.
 		if err := call.claim(ctx, s.Resource, s.Want); err != nil {
 			fail(r, err)
 		}

@@ -32,8 +32,8 @@ type Aliaser interface {
 	Canonical(ctx context.Context, id string) string
 }
 
-// Claimer is a resource type that records which resource declares an item, such as an SSH key, so that other resources
-// do not remove the item.
+// Claimer is a resource type that keeps notes even about resources that it doesn't have to change, such as who owns a
+// file, or which resource declares an SSH key.
 type Claimer interface {
 	// Claim is called in place of Apply for a resource that is already in the desired state.
 	Claim(ctx context.Context, id string, want json.RawMessage) error
@@ -158,6 +158,8 @@ type Plan struct {
 	Lost string
 	// Do carries the plan out. It is nil if there is nothing to do.
 	Do func(ctx context.Context) error
+	// Forget, unless it is nil, deletes the agent's notes after the release. Unlike Do, it doesn't count as a change.
+	Forget func() error
 }
 
 // Unchanged returns the plan for a resource that is still in its original state, so that nothing has to be done.

@@ -160,7 +160,7 @@ func hasCheck(s wire.Step) bool {
 }
 
 // countUnchangedFiles returns how many steps at the start of steps are files that are already in their desired state.
-// It checks them concurrently.
+// It checks and claims them concurrently.
 func (r *run) countUnchangedFiles(ctx context.Context, steps []wire.Step) int {
 	ctx, cancel := context.WithTimeout(ctx, r.StepTimeout)
 	defer cancel()
@@ -174,8 +174,19 @@ func (r *run) countUnchangedFiles(ctx context.Context, steps []wire.Step) int {
 		}
 
 		d, err := resource.Check(ctx, r.types[model.TypeFiles], steps[i].Resource, agent.WantOf(steps[i]))
-		return err == nil && d.Empty()
+		return err == nil && d.Empty() && r.claim(ctx, steps[i]) == nil
 	})
+}
+
+// claim lets a resource type take its notes about a step that has nothing to do, and so never reaches the executor.
+func (r *run) claim(ctx context.Context, s wire.Step) error {
+	// Without an uninstall, a claim on a key that was already there would protect it from exclusive sets forever.
+	claimer, ok := r.types.Get(s.Type).(resource.Claimer)
+	if !ok || r.DryRun || s.Type == "sshkeys" {
+		return nil
+	}
+
+	return resource.Claim(ctx, claimer, s.Resource, s.Want)
 }
 
 // mayBeProvided reports whether changes in these resource types may bring what a step lacks, such as the owner of a
@@ -197,7 +208,7 @@ func (r *run) pass() {
 // action always has something to do. restart means that the step's service must restart if it is running.
 //
 // In a dry run, check also asks the resource type whether the change would work. It does not run the check program of a
-// command resource then, unless RunChecks is set.
+// command resource then, unless RunChecks is set. In a real run, it claims a resource that needs no change.
 func (r *run) check(ctx context.Context, s wire.Step, restart bool) finding {
 	c := r.types.Get(s.Type)
 	if s.Verb == wire.VerbAct {
@@ -235,7 +246,7 @@ func (r *run) check(ctx context.Context, s wire.Step, restart bool) finding {
 		}
 	}
 
-	return finding{}
+	return finding{err: r.claim(ctx, s)}
 }
 
 // runStep runs a step and prints its outcome.

@@ -2,6 +2,7 @@ package sys
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -18,7 +19,7 @@ import (
 
 // A new version of a file inherits the owner, group and mode that aren't declared. But a file that a user has planted
 // looks just like one that a service has always owned. So where users can plant files, the agent keeps a note of the
-// attributes, and prefers it as soon as the file is no longer the one that it wrote.
+// attributes, and prefers it as soon as the file is no longer the one that it wrote or took over.
 
 // ownersDir is the directory of the notes, below Options.State.
 const ownersDir = "owners"
@@ -28,8 +29,28 @@ type ownerNote struct {
 	UID  uint32 `json:"uid"`
 	GID  uint32 `json:"gid"`
 	Perm uint32 `json:"perm"`
-	// Handle identifies the file that the agent wrote. It is nil if the file system has no handles.
+	// Handle identifies the file that the agent wrote or took over. It is nil if the file system has no handles.
 	Handle []byte `json:"handle"`
+}
+
+// isSameFile reports whether two notes are known to describe one file.
+func (n *ownerNote) isSameFile(other *ownerNote) bool {
+	return n.Handle != nil && bytes.Equal(n.Handle, other.Handle)
+}
+
+func (n *ownerNote) hasSameAttributes(other *ownerNote) bool {
+	return n.UID == other.UID && n.GID == other.GID && n.Perm == other.Perm
+}
+
+// describeOwnerAt is like describeOwner, for the entry base of the open directory dir. The entry may be missing.
+func describeOwnerAt(dir int, base string) (*ownerNote, error) {
+	fd, err := unix.Openat(dir, base, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, UnlessMissing(err)
+	}
+
+	defer unix.Close(fd) //nolint:errcheck // nothing was written
+	return describeOwner(fd)
 }
 
 // describeOwner returns the note for an open file, or nil if that is not a regular file.
@@ -75,6 +96,41 @@ func (m *Machine) UpdateFile(name string, content []byte, choose func(previous *
 	})
 }
 
+// RememberOwner notes the attributes of a file that the agent manages without writing it, for a later UpdateFile. It
+// ignores a missing file, and one that has replaced the noted file. It must not overlap with other calls for the name.
+func (m *Machine) RememberOwner(ctx context.Context, name string) error {
+	if m.state == "" {
+		return nil
+	}
+
+	err := m.readingOpener(ctx)(path.Dir(name), func(dir directory) error {
+		if !dir.isPlantable() {
+			return nil
+		}
+
+		current, err := describeOwnerAt(dir.fd, path.Base(name))
+		if current == nil {
+			return err
+		}
+
+		noted, err := m.readOwner(name)
+		if err != nil {
+			return err
+		}
+
+		if noted != nil && (!noted.isSameFile(current) || noted.hasSameAttributes(current)) {
+			return nil
+		}
+
+		return m.storeOwner(dir, name, current)
+	})
+	if UnlessMissing(err) != nil {
+		return fmt.Errorf("note the owner of %s: %w", name, err)
+	}
+
+	return nil
+}
+
 // findPrevious returns the attributes to inherit, or nil. It sets w.isReplaced if they are not the existing file's.
 func (w *writer) findPrevious() (*ownerNote, error) {
 	noted, err := w.m.readOwner(w.name)
@@ -83,19 +139,12 @@ func (w *writer) findPrevious() (*ownerNote, error) {
 	}
 
 	w.isReplaced = noted != nil
-	fd, err := unix.Openat(w.dir, w.base, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return noted, UnlessMissing(err)
-	}
-
-	defer unix.Close(fd) //nolint:errcheck // nothing was written
-
-	current, err := describeOwner(fd)
+	current, err := describeOwnerAt(w.dir, w.base)
 	if current == nil {
 		return noted, err
 	}
 
-	if noted != nil && (current.Handle == nil || !bytes.Equal(current.Handle, noted.Handle)) {
+	if noted != nil && !noted.isSameFile(current) {
 		return noted, nil
 	}
 
@@ -145,6 +194,11 @@ func (m *Machine) noteOwner(dir directory, name string, fd int, previous *ownerN
 		note = &ownerNote{UID: previous.UID, GID: previous.GID, Perm: previous.Perm, Handle: note.Handle}
 	}
 
+	return m.storeOwner(dir, name, note)
+}
+
+// storeOwner replaces the note of the file name in dir, or deletes it if the file needs none.
+func (m *Machine) storeOwner(dir directory, name string, note *ownerNote) error {
 	// A user gains nothing by replacing their own file.
 	if note.UID == dir.uid && dir.shared.top == "" && !dir.hasOtherWriters() {
 		return m.ForgetOwner(name)
@@ -162,7 +216,7 @@ func (m *Machine) noteOwner(dir directory, name string, fd int, previous *ownerN
 	return atomicfile.Write(m.ownerPath(name), data)
 }
 
-// ForgetOwner deletes what UpdateFile has noted about a file. Call it when the agent no longer manages the file.
+// ForgetOwner deletes the note about a file. Call it when the agent no longer manages the file.
 func (m *Machine) ForgetOwner(name string) error {
 	if m.state == "" {
 		return nil

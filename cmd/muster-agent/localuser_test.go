@@ -36,6 +36,8 @@ var targets = []target{
 	{"files", `{"owner": "eve", "mode": "644"}`, ""},
 	{"files", `{"content": "SECRET", "mode": "640"}`, ""},
 	{"files", `{"content": "SECRET"}`, "echo old SECRET >.$P; chmod 600 .$P"},
+	{"files", `{"content": "SECRET", "mode": "600"}`, "printf SECRET >.$P; chmod 600 .$P"},
+	{"files", `{"content": "SECRET", "mode": "600"}`, "printf SECRET >.$P; chmod 700 .$P"},
 	{"files", `{"ensure": "absent"}`, ""},
 	{"directories", `{"owner": "eve"}`, ""},
 	{"directories", `{"group": "eve", "mode": "750"}`, "install -d -o $EVE .$P"},
@@ -43,6 +45,7 @@ var targets = []target{
 	{"permissions", `{"path": "$P", "owner": "eve", "recursive": true}`, "install -d -o $EVE .$P"},
 	{"permissions", `{"path": "$P*", "mode": "a+rX", "recursive": true}`, "install -d -o $EVE .$P"},
 	{"lines", `{"path": "$P", "line": "SECRET", "mode": "640"}`, ""},
+	{"lines", `{"path": "$P", "line": "SECRET"}`, "echo SECRET >.$P; chmod 600 .$P"},
 	{"blocks", `{"path": "$P", "content": "SECRET", "mode": "600"}`, ""},
 	{"ini", `{"path": "$P", "key": "k", "value": "SECRET"}`, "echo k=old SECRET >.$P; chmod 600 .$P"},
 	{"archives", `{"path": "$P", "source": "/app.tar", "owner": "eve"}`, ""},
@@ -68,16 +71,17 @@ var exemptTypes = map[string]string{
 type layout struct {
 	uid, gid int
 	mode     uint32
-	hasACL   bool
+	acl      string // the kind of access control list that names eve, if any
 }
 
 var layouts = map[string]layout{
-	"her own": {uid: eve, gid: eve, mode: 0o755},
-	"group":   {gid: eve, mode: 0o775},
-	"setgid":  {gid: eve, mode: 0o2775},
-	"world":   {mode: 0o777},
-	"sticky":  {mode: 0o1777},
-	"ACL":     {mode: 0o755, hasACL: true},
+	"her own":   {uid: eve, gid: eve, mode: 0o755},
+	"group":     {gid: eve, mode: 0o775},
+	"setgid":    {gid: eve, mode: 0o2775},
+	"world":     {mode: 0o777},
+	"sticky":    {mode: 0o1777},
+	"ACL":       {mode: 0o755, acl: "access"},
+	"inherited": {uid: eve, gid: eve, mode: 0o2755, acl: "default"},
 }
 
 // attacks has what eve does after she has moved x away, which is a target or its parent. $BAIT is a directory of hers
@@ -162,12 +166,12 @@ func (s sandbox) arrange(name string, l layout) {
 
 	s.must(os.Chown(dir, l.uid, l.gid))
 	s.must(unix.Chmod(dir, l.mode))
-	if l.hasACL {
+	if l.acl != "" {
 		// user::rwx user:eve:rwx group::r-x mask::rwx other::r-x, as in the kernel's posix_acl_xattr.h
 		acl, err := binary.Append(nil, binary.LittleEndian,
 			[]uint16{2, 0, 1, 7, 0, 0, 2, 7, eve, 0, 4, 5, 0, 0, 16, 7, 0, 0, 32, 5, 0, 0})
 		s.must(err)
-		s.must(unix.Setxattr(dir, "system.posix_acl_access", acl, 0))
+		s.must(unix.Setxattr(dir, "system.posix_acl_"+l.acl, acl, 0))
 	}
 }
 
@@ -177,8 +181,8 @@ func (s sandbox) arrangeTargets(l layout, repository string) (steps []*wire.Step
 		echo SECRET >leaf; echo SECRET >linked; chmod 600 leaf linked`)
 	var script strings.Builder
 	for _, target := range targets {
-		// A setgid directory shares the files of mode 640 with its group on purpose.
-		if l.mode&unix.S_ISGID != 0 {
+		// Root's setgid directory shares the files of mode 640 with its group on purpose.
+		if l.uid == 0 && l.mode&unix.S_ISGID != 0 {
 			target.want = strings.ReplaceAll(target.want, "640", "600")
 		}
 
@@ -235,8 +239,14 @@ func (s sandbox) apply(ledgerName string, steps []*wire.Step) (failures []error,
 
 	var releases []*wire.Step
 	for _, step := range steps {
-		_, _ = resource.Check(s.Context(), types[step.Type], step.Resource, step.Want) // Apply fails too
-		if _, err := resource.Apply(s.Context(), types[step.Type], step.Resource, step.Want); err != nil {
+		diff, err := resource.Check(s.Context(), types[step.Type], step.Resource, step.Want)
+		if err != nil || !diff.Empty() || diff.IsUncertain {
+			_, err = resource.Apply(s.Context(), types[step.Type], step.Resource, step.Want)
+		} else if claimer, ok := types[step.Type].(resource.Claimer); ok {
+			err = resource.Claim(s.Context(), claimer, step.Resource, step.Want)
+		}
+
+		if err != nil {
 			failures = append(failures, err)
 		}
 
@@ -345,6 +355,8 @@ func TestFilesInOrdinaryLayoutsAreManaged(t *testing.T) {
 		"current":          {shared + "srv srv/r srv/r/7; ln -s r/7 srv/current", "/srv/current/a/f", "", "0:0"},
 		"a service's file": {": >srv/f; chown -R 7:8 srv", "/srv/f", "cp -p srv/f new; mv new srv/f", "7:8"},
 		"a member's file":  {shared + "srv; : >srv/f; chown 7:8 srv/f", "/srv/f", "cp -p srv/f new; mv new srv/f", "7:8"},
+		"root's setgid":    {"chgrp 8 srv; chmod 2775 srv", "/srv/f", "", "0:8"},
+		"a user's setgid":  {"chown 7:8 srv; chmod 2755 srv", "/srv/f", "", "0:0"},
 		"chown by root":    {"chown 7 srv", "/srv/f", "chown 7:8 srv/f", "7:8"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -361,6 +373,56 @@ func TestFilesInOrdinaryLayoutsAreManaged(t *testing.T) {
 				t.Errorf("the content and owner are %s, want 1 %s", got, c.want)
 			}
 		})
+	}
+}
+
+func TestStandaloneApplyRemembersOwnersOfUnchangedFiles(t *testing.T) {
+	t.Parallel()
+	s := newSandbox(t)
+	s.sh(0, "chown $EVE srv; cd srv; printf SECRET | tee a b; echo SECRET >c; chmod 600 a c")
+	r := newTrial(t, `name: app
+files: [{name: a, path: /srv/a, content: SECRET}, {name: b, path: /srv/b, content: SECRET}]
+resources: [{collection: lines, name: c, attributes: {path: /srv/c, line: SECRET}}]`)
+	r.root = s.root
+
+	const listNotes = "find . -path '*/owners/*' -printf '%p %i %T@ '"
+	r.run("apply --dry-run", 0)
+	if got := s.sh(0, listNotes); got != "" {
+		t.Fatalf("the dry run wrote %s", got)
+	}
+
+	r.run("apply", 0)
+	s.sh(0, "chmod 600 srv/b")
+	r.run("apply", 0)
+	notes := s.sh(0, listNotes)
+
+	// Eve may know the current content, but must not get the next one.
+	s.sh(eve, "cd srv; rm -f a c; printf SECRET >a; echo SECRET >c")
+	r.run("apply", 0)
+	if got := s.sh(0, listNotes); got != notes {
+		t.Errorf("an unchanged apply changed the notes to %s, from %s", got, notes)
+	}
+
+	s.sh(eve, "cd srv; rm -f a b c; touch a b c")
+	r.run("apply", 6, "unsafe path")
+	if got := s.sh(0, "stat -c %u:%g:%a srv/a srv/b; cat srv/c"); got != "0:0:600 0:0:600" {
+		t.Errorf("got %s, want two private files of root and an empty one", got)
+	}
+}
+
+func TestRootsNewDirectoryInheritsNothingFromAUser(t *testing.T) {
+	t.Parallel()
+	s := newSandbox(t)
+	s.sh(0, "mkdir victim; touch victim/linked")
+	s.arrange("a", layouts["inherited"])
+	step := s.step("directories", "/srv/a/x", `{"owner": "root", "mode": "751"}`)
+	if failures, _ := s.apply("originals", []*wire.Step{step}); len(failures) > 0 {
+		t.Fatal(failures)
+	}
+
+	s.sh(0, "umask 027; echo SECRET >srv/a/x/f")
+	if got := s.sh(eve, "find srv/a/x srv/a/x/f -maxdepth 0 -readable"); got != "" {
+		t.Errorf("eve reads %s", got)
 	}
 }
 

@@ -30,6 +30,7 @@ type System interface {
 	Digest(ctx context.Context, name string) (string, error)
 	WriteFile(name string, content []byte, a sys.Attr) error
 	UpdateFile(name string, content []byte, choose func(previous *sys.Info) (sys.Attr, error)) error
+	RememberOwner(ctx context.Context, name string) error
 	ForgetOwner(name string) error
 	MkdirAll(name string) error
 	Remove(name string) error
@@ -299,8 +300,12 @@ func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resou
 	}
 
 	diff, info, err := c.compare(ctx, id, w)
-	if err != nil || diff.Empty() {
+	if err != nil {
 		return diff, err
+	}
+
+	if diff.Empty() {
+		return diff, c.Claim(ctx, id, raw)
 	}
 
 	if err := ctx.Err(); err != nil {
@@ -312,6 +317,11 @@ func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resou
 	}
 
 	return diff, nil
+}
+
+// Claim implements resource.Claimer. It notes the file's owner, in case a user replaces the file later.
+func (c *Type) Claim(ctx context.Context, id string, _ json.RawMessage) error {
+	return c.sys.RememberOwner(ctx, id)
 }
 
 // change removes the difference d, which compare returned together with info. New content must pass the validator
@@ -355,7 +365,7 @@ func (c *Type) change(ctx context.Context, id string, w wanted, d resource.Diff,
 		return c.replace(id, w)
 	}
 
-	return c.updateExisting(id, w, info, contentDiffers)
+	return c.updateExisting(ctx, id, w, info, contentDiffers)
 }
 
 // loadContent fills in the content of a file that is declared only by its digest.
@@ -374,13 +384,18 @@ func (c *Type) loadContent(w *wanted) (err error) {
 
 // updateExisting corrects an existing regular file. If only its owner, group or mode differ, it changes them in place
 // where that is safe.
-func (c *Type) updateExisting(id string, w wanted, info sys.Info, contentDiffers bool) error {
+func (c *Type) updateExisting(ctx context.Context, id string, w wanted, info sys.Info, contentDiffers bool) error {
 	attr := w.declared.Inherit(c.sys, id, info)
 
 	// A user who loses a file may still have it open, or may have set an ACL on it, so replace the file.
 	takenFromUser := info.UID != 0 && attr.UID >= 0 && attr.UID != int(info.UID)
 	if contentDiffers || (takenFromUser && w.content != nil) {
 		return c.replace(id, w)
+	}
+
+	// The note comes first, because what this change declares must not outlast its rollback.
+	if err := c.sys.RememberOwner(ctx, id); err != nil {
+		return err
 	}
 
 	declared := w.declared

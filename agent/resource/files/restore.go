@@ -144,14 +144,8 @@ type restoration struct {
 // that existed before.
 func (c *Type) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	plan, err := c.planRelease(ctx, id, release)
-	if restore := plan.Do; restore != nil && !release.Undo {
-		plan.Do = func(ctx context.Context) error {
-			if err := restore(ctx); err != nil {
-				return err
-			}
-
-			return c.sys.ForgetOwner(id)
-		}
+	if !release.Undo {
+		plan.Forget = func() error { return c.sys.ForgetOwner(id) }
 	}
 
 	return plan, err

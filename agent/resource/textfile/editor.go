@@ -213,12 +213,11 @@ func (e *Editor) Put(ctx context.Context, p Part, f File) error {
 // it must accept the new content. Validation can take long, so update reads the file again afterwards. If another
 // program has changed it, update starts over, for at most three attempts.
 func (e *Editor) update(ctx context.Context, p Part, change func(File) (File, error)) error {
-	select {
-	case e.lock <- struct{}{}:
-		defer func() { <-e.lock }()
-	case <-ctx.Done():
-		return fmt.Errorf("wait for another edit: %w", context.Cause(ctx))
+	if err := e.acquire(ctx); err != nil {
+		return err
 	}
+
+	defer e.release()
 
 	for range 3 {
 		// What another program writes to the old file after we replace it would be lost.
@@ -259,11 +258,47 @@ func (e *Editor) update(ctx context.Context, p Part, change func(File) (File, er
 	return fmt.Errorf("another program keeps changing %s", p.Path)
 }
 
+func (e *Editor) acquire(ctx context.Context) error {
+	select {
+	case e.lock <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("wait for another edit: %w", context.Cause(ctx))
+	}
+}
+
+func (e *Editor) release() { <-e.lock }
+
+// needsOwnerNote reports whether an edit of the part depends on who has owned its file before.
+func (p Part) needsOwnerNote(m *sys.Machine) bool {
+	return p.isShared() && !p.Revokes && !m.Unprivileged()
+}
+
+// rememberOwner keeps the note that writePart would, for a part that needs no edit.
+func (e *Editor) rememberOwner(ctx context.Context, p Part) error {
+	if !p.needsOwnerNote(e.Machine) {
+		return nil
+	}
+
+	if err := e.acquire(ctx); err != nil {
+		return err
+	}
+
+	defer e.release()
+
+	at, info, err := e.locate(p)
+	if err != nil || info == nil {
+		return err
+	}
+
+	return at.m.RememberOwner(ctx, at.name)
+}
+
 // writePart writes the file f, which has a part. Lines may be secret, so they don't go into a file that a user has
 // swapped for a more open one. The agent can't just correct its attributes, because it doesn't know whose the other
 // lines are.
 func (at location) writePart(p Part, f File, isNew bool) error {
-	if !p.isShared() || p.Revokes || at.m.Unprivileged() {
+	if !p.needsOwnerNote(at.m) {
 		return at.write(f, isNew)
 	}
 

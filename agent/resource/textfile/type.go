@@ -188,8 +188,12 @@ func (c *Type[A]) Apply(ctx context.Context, id string, want json.RawMessage) (r
 	}
 
 	d, apply, err := c.kind.Plan(ctx, id, a)
-	if err != nil || d.Empty() {
+	if err != nil {
 		return resource.Diff{}, err
+	}
+
+	if d.Empty() {
+		return resource.Diff{}, c.Claim(ctx, id, want)
 	}
 
 	if err := c.verify(ctx, a); err != nil {
@@ -201,6 +205,27 @@ func (c *Type[A]) Apply(ctx context.Context, id string, want json.RawMessage) (r
 	}
 
 	return d, nil
+}
+
+// Claim implements resource.Claimer. It notes the owners of shared files, in case a user replaces one later.
+func (c *Type[A]) Claim(ctx context.Context, id string, want json.RawMessage) error {
+	a, err := c.decode(id, want)
+	if err != nil || isAbsent(want, a) {
+		return err
+	}
+
+	parts, err := c.kind.Parts(ctx, id, a)
+	if err != nil {
+		return err
+	}
+
+	for _, part := range parts {
+		if err := c.editor.rememberOwner(ctx, part); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // record is a resource as the agent found it. It is stored in resource.Copies, and the agent renews it until the step
