@@ -92,7 +92,7 @@ func ciParts() []part {
 				lab("./test/provisioning", "TestContainerBecomesReadyFollowsPower*"),      // libvirt
 				lab("./test/web", "TestGuideLeadsToRepairedDriftWithOne*", "TestModules"), // a browser
 				lab("./deploy", "TestApt*"),                                               // apt and GnuPG
-				lab("./cmd/muster-agent", "Test*LocalUser*", "TestUserCannotBlock*"),      // other accounts
+				lab("./cmd/muster-agent", "Test*User*", "Test*Owners*"),                   // other accounts
 				lab("./dispatch/bus", "TestRabbitMQ"),                                     // RabbitMQ
 				load("./test/torture", "TestBriefTorture"),                                // frozen disks, partitions and HAProxy
 			},
