@@ -5,7 +5,6 @@ import (
 
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/host/machines"
-	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -55,7 +54,7 @@ func askAboutMachines(c *call, tx *state.Tx, at scope, effects []model.PlanMachi
 			c.releaseCPUSlot()
 			err := c.srv.cfg.Platforms.Check(ctx, tx, effect.HostID, c.releaseCPUSlot)
 			if err != nil && model.CodeOf(err) == model.Conflict {
-				return site.WithTitle("machine "+effect.Host, err)
+				return model.Errorf(model.Conflict, "machine %s: %v; nothing was done", effect.Host, err)
 			}
 		}
 
