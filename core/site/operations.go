@@ -81,8 +81,8 @@ func (op Operation) withBody(doc any) Operation {
 	return op
 }
 
-// WithTitle prefixes the first message of a *model.Error, and returns other errors unchanged.
-func WithTitle(title string, err error) error {
+// withTitle prefixes the first message of a *model.Error, and returns other errors unchanged.
+func withTitle(title string, err error) error {
 	var e *model.Error
 	if !errors.As(err, &e) || len(e.Messages) == 0 {
 		return err
@@ -284,7 +284,7 @@ func (c *Comparison) Run(tx *state.Tx, ops []Operation, write func(Operation) (a
 		o := op.object
 		result, err := write(op)
 		if err != nil {
-			return WithTitle(strings.TrimPrefix(o.Source+": "+o.Title(), ": "), err)
+			return withTitle(strings.TrimPrefix(o.Source+": "+o.Title(), ": "), err)
 		}
 
 		if op.creates {

@@ -78,7 +78,7 @@ func (l *loader) load() error {
 // add reads an object and its descendants, in the order in which they can be created.
 func (l *loader) add(o *Object) error {
 	if err := l.readDocuments(o); err != nil {
-		return WithTitle("read "+o.Title(), err)
+		return withTitle("read "+o.Title(), err)
 	}
 
 	// A role describes the applications that it installs, unless they have settings or services of their own.
