@@ -359,3 +359,35 @@ func TestApplicationsOfAnOrganizationShareAMemoryLimit(t *testing.T) {
 		{"PUT", clone + "c", "", 403, limit},
 	})
 }
+
+func TestLinksOfAHostShareALimit(t *testing.T) {
+	const host, limit = inAcme + "/environments/A/hosts/h", "more than 16 MiB"
+	for name, test := range map[string]struct {
+		links          int
+		template, want string
+	}{
+		"one key":         {450, `${(k9!"")?length}`, limit},
+		"all keys":        {450, `${.data_model?keys?size}`, limit},
+		"no link is read": {84, `${large?length}`, ""},
+		"below the limit": {83, `${.data_model?keys?size} ${k9?length}`, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t).seed()
+			secret := `{"key": "large", "schema": {"secret": true}, "value": "` + strings.Repeat("x", 200_000) + `"}`
+			links := jsonItems(test.links, `{"key": "k#", "link": "organizations/acme/settings/large"}`)
+			template, _ := form("file", test.template)
+			s.serveDirectly(exchange{"POST", inAcme + "/applications/web/files/site.conf/content", template, 0, ""})
+			s.play([]exchange{{"POST", inAcme + "/settings/", secret, 201, ""}})
+
+			s.expectWithinMemory("POST", inAcme+"/environments/", `{"name": "A", "settings": [`+links+`]}`, 201, "")
+			s.enrolledHost("acme", "A", "h")
+			s.expectWithinMemory("POST", host+"/applications/?dry_run=true", `{"application": "web"}`, 200, test.want)
+			plan := s.raw("POST", host+"/applications/?dry_run=true", `{"application": "web"}`).body
+			if test.want == "" && strings.Contains(plan, limit) {
+				t.Errorf("the plan fails: %s", plan)
+			}
+
+			s.expectWithinMemory("POST", host+"/applications/", `{"application": "web"}`, 201, "")
+		})
+	}
+}

@@ -66,7 +66,13 @@ func SecretsOfInstallation(view revision.View, installed *model.InstallationRow)
 	}
 
 	secrets = p.literalSecrets()
-	settings := p.secretSettings()
+	settings, refused := p.secretSettings()
+	if len(refused) > 0 && readsAny(view, p.unexpanded, refused) {
+		// Deleting other links would deliver whatever these lead to.
+		secrets[fingerprint{kind: "unknown", value: model.NewID()}] = "any secret of " + p.app.Name
+		return secrets, false
+	}
+
 	if len(settings) == 0 || !readsAny(view, p.unexpanded, slices.Collect(maps.Keys(settings))) {
 		return secrets, true
 	}
@@ -125,12 +131,18 @@ type secretSetting struct {
 }
 
 // secretSettings returns the secret settings that the current application could read, by key. It omits the empty and
-// the generated ones. A setting with references has one element for each of its secret parts.
-func (p *planner) secretSettings() map[string][]secretSetting {
+// the generated ones. A setting with references has one element for each of its secret parts. refused has the keys
+// that fail with resolve.ErrLinkLimit.
+func (p *planner) secretSettings() (settings map[string][]secretSetting, refused []string) {
 	chain := resolve.ListedChain(p.r, lookup.OwnerOf(p.installation))
 	marked := resolve.NewMarks(p.r, p.host.OrgID)
-	settings := map[string][]secretSetting{}
+	settings = map[string][]secretSetting{}
 	for _, setting := range chain.All(p.r) {
+		if errors.Is(setting.Problem(), resolve.ErrLinkLimit) {
+			refused = append(refused, setting.Key)
+			continue
+		}
+
 		for _, part := range setting.Pieces() {
 			secrecy, _ := marked.SettingSecrecy(chain, part.Key, nil)
 			if texts := secrecy.Texts(part.Value); len(texts) > 0 && !p.isGenerated(part) {
@@ -140,7 +152,7 @@ func (p *planner) secretSettings() map[string][]secretSetting {
 		}
 	}
 
-	return settings
+	return settings, refused
 }
 
 // isGenerated reports whether a setting belongs to the host, and is for a parameter whose values are generated.

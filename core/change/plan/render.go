@@ -47,7 +47,8 @@ type Renderer struct {
 	parts         map[string][]model.Source  // additional origins of the settings with references, by key
 	readVariables freemarker.Uses            // the variables that renderings have read so far
 
-	entryBytes int // total output of the templates in entries so far
+	linkErr    error // not nil if the links have no values, because of resolve.ErrLinkLimit
+	entryBytes int   // total output of the templates in entries so far
 }
 
 // newRenderer returns a Renderer that masks what see hides.

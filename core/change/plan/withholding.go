@@ -3,6 +3,7 @@ package plan
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -22,12 +23,20 @@ func (re *Renderer) noteUnresolved(setting resolve.Effective) {
 
 	re.unresolved[setting.Key] = model.Errorf(model.Invalid, "%v", setting.Problem())
 	re.sources[setting.Key] = model.Source{} // the result contains nothing of it
+	if errors.Is(setting.Problem(), resolve.ErrLinkLimit) {
+		re.linkErr = re.unresolved[setting.Key]
+	}
 }
 
 // checkResolved returns a template's error err, unless the template has read a reference without a value.
 func (re *Renderer) checkResolved(read freemarker.Uses, err error) error {
 	if len(re.unresolved) == 0 {
 		return err
+	}
+
+	// A template that lists all variables would silently lose the links.
+	if read.Any && re.linkErr != nil {
+		return re.linkErr
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(read.Names)) {

@@ -48,6 +48,7 @@ type recordedSetting struct {
 	Stamp       string          `json:"stamp,omitempty"`
 	References  []string        `json:"references,omitempty"`
 	Schema      json.RawMessage `json:"schema,omitempty"` // only with References
+	IsRefused   bool            `json:"refused,omitempty"`
 }
 
 // separateValue is a value that is stored outside its manifest.
@@ -65,7 +66,7 @@ func (in *Inputs) AddSettings(tx *state.Tx, view revision.View, chain Chain, key
 	in.Marks = map[string]json.RawMessage{}
 	marked := Marks{view, chain.secretKeys}
 
-	// Links can repeat a large value many times. Beyond this size nothing can be rendered, whatever the other values are.
+	// Beyond this size nothing can be rendered, whatever the other values are.
 	for size := 0; len(keys) > 0 && size <= freemarker.MaxDataMemory; keys = keys[1:] {
 		key := keys[0]
 		if _, isRecorded := in.Settings[key]; isRecorded {
@@ -108,6 +109,7 @@ func newRecordedSetting(r state.Reader, chain Chain, row *model.SettingRow, e Ef
 		Version:    e.Version,
 		Stamp:      e.Stamp,
 		References: row.References,
+		IsRefused:  e.isRefused,
 	}
 
 	if secrecy := chain.secrecyOf(r, &e); secrecy != nil {

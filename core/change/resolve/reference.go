@@ -47,8 +47,12 @@ func (e Effective) Pieces() []Effective {
 	return e.composed.parts
 }
 
-// Problem returns the reason why the references of a setting have no value, or nil.
+// Problem returns the reason why the link or the references of a setting have no value, or nil.
 func (e Effective) Problem() error {
+	if e.isRefused {
+		return ErrLinkLimit
+	}
+
 	if e.composed == nil {
 		return nil
 	}
@@ -176,6 +180,10 @@ func (x *composer) follow(key string) json.RawMessage {
 	if !ok || x.chain.IsComputed(x.r, key) {
 		x.note(fmt.Errorf("it refers to %q, %w here: set that key", key, errNoTarget))
 		target = Effective{Value: json.RawMessage("null")}
+	}
+
+	if target.isRefused {
+		x.note(ErrLinkLimit)
 	}
 
 	return x.valueOf(target)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
@@ -31,7 +32,8 @@ type Effective struct {
 	storedSchema json.RawMessage // the schema of that setting or parameter
 	IsWithheld   bool            // it is a secret that doesn't reach the host, so Value is masked
 
-	composed *composition // nil unless the value contains references
+	composed  *composition // nil unless the value contains references
+	isRefused bool         // it is a link without a value, because of ErrLinkLimit
 }
 
 // Chain lists the owners whose settings apply, nearest first (contract section 4.3).
@@ -45,6 +47,8 @@ type Chain struct {
 	secretKeys  func() map[string]*model.Secrecy // what the organization's parameters mark as secret
 	isForDriver bool                             // the values go to a platform's driver
 	Recorded    *Inputs                          // if not nil, the values come from it instead of the owners
+
+	exceedsLinkLimit func() bool // nil: its links have no limit
 }
 
 // ListedChain is like ChainOf, but reads all settings of the owners up front, for resolving many keys. A transaction
@@ -64,6 +68,7 @@ func ListedChain(r state.Reader, o model.Owner) Chain {
 		c.roles = nil
 	}
 
+	c.exceedsLinkLimit = sync.OnceValue(func() bool { return linksExceedLimit(r, c.Listed) })
 	return c
 }
 
@@ -192,10 +197,11 @@ func KeyForDriver(r state.Reader, o model.Owner, key string) (Effective, bool) {
 
 // resolveOwner returns the effective settings at an owner that have a value.
 func resolveOwner(r state.Reader, o model.Owner) []Effective {
-	return slices.DeleteFunc(ListedChain(r, o).All(r), func(e Effective) bool { return e.Problem() != nil })
+	settings := ListedChain(r, o).withAllLinks().All(r)
+	return slices.DeleteFunc(settings, func(e Effective) bool { return e.Problem() != nil })
 }
 
-// All returns the effective settings, by key. A setting whose references have no value is included without one.
+// All returns the effective settings, by key. A setting with a Problem is included without a value.
 func (c Chain) All(r state.Reader) []Effective { return c.getAll(r, c.Keys(r)) }
 
 // getAll is like All for some of the chain's keys.
@@ -274,7 +280,7 @@ func (c Chain) Get(r state.Reader, key string) (Effective, bool) {
 		c.withhold(r, &effective)
 	}
 
-	return effective, ok
+	return effective, ok && !effective.isRefused
 }
 
 // lookUpKey is like Chain.Get, without regard to where the value goes. It leaves references in the value.
@@ -308,6 +314,10 @@ func lookUpKey(r state.Reader, chain Chain, key string, seen []string) (Effectiv
 		}
 
 		return effective, true
+	}
+
+	if chain.refusesLink(key, row) {
+		return Effective{Key: key, isRefused: true}, true
 	}
 
 	if chain.Recorded != nil {

@@ -252,7 +252,7 @@ func SecretTexts(r state.Reader, h *model.HostRow) []string {
 	// Most keys only have a default, which is secret only if a parameter says so.
 	isMarked := func(key string) bool { return marked.parameters()[key] != nil }
 	for _, o := range owners {
-		c := ListedChain(r, o)
+		c := ListedChain(r, o).withAllLinks()
 		for _, e := range c.getAll(r, c.keysWith(r, isMarked)) {
 			if e.Problem() == nil {
 				add(marked.Secrecy(c, e.Key), e.Value)

@@ -192,13 +192,34 @@ type StoredValue struct {
 // Locator finds out where values are stored and whether they are secret. A StoredValue is never withheld, so it is only
 // for access checks.
 type Locator struct {
-	r          state.Reader
-	secretKeys func() map[string]*model.Secrecy
+	r             state.Reader
+	secretKeys    func() map[string]*model.Secrecy
+	isKnownSecret map[valueID]bool
+}
+
+// valueID identifies a stored value, whose bytes all links to it share.
+type valueID struct {
+	stored model.SecretRef
+	start  *byte
 }
 
 // NewLocator returns a Locator for one version of an organization's desired state.
 func NewLocator(r state.Reader, orgID string) Locator {
-	return Locator{r: r, secretKeys: NewMarks(r, orgID).parameters}
+	return Locator{r: r, secretKeys: NewMarks(r, orgID).parameters, isKnownSecret: map[valueID]bool{}}
+}
+
+// isSecret reports whether a value has secret parts. It decodes a secret only once for all links to it.
+func (l Locator) isSecret(chain Chain, e *Effective) bool {
+	if len(e.Value) == 0 {
+		return false
+	}
+
+	id := valueID{e.Stored, &e.Value[0]}
+	if !l.isKnownSecret[id] && chain.secrecyOf(l.r, e) != nil {
+		l.isKnownSecret[id] = true
+	}
+
+	return l.isKnownSecret[id]
 }
 
 // SecretKeys returns, by key, what the parameters in any version of the desired state mark as secret.
@@ -220,7 +241,7 @@ func (l Locator) Locate(chain Chain, key string) (StoredValue, bool) {
 		return StoredValue{SecretRef: setting, Value: model.ToJSON([]string{e.property})}, true
 	}
 
-	return StoredValue{SecretRef: e.Stored, Value: e.Value, IsSecret: ok && chain.secrecyOf(l.r, &e) != nil}, ok
+	return StoredValue{SecretRef: e.Stored, Value: e.Value, IsSecret: ok && l.isSecret(chain, &e)}, ok
 }
 
 // LocateLink is like Locate, for the value that a link setting yields.
@@ -232,9 +253,9 @@ func (l Locator) LocateLink(link *model.SettingRow) (StoredValue, bool) {
 // its secret parts.
 func (l Locator) Secrets(chain Chain) (secrets []Effective) {
 	chain.secretKeys = l.secretKeys
-	for _, setting := range chain.All(l.r) {
+	for _, setting := range chain.withAllLinks().All(l.r) {
 		for _, part := range setting.Pieces() {
-			if chain.secrecyOf(l.r, &part) != nil {
+			if l.isSecret(chain, &part) {
 				part.Key = setting.Key
 				secrets = append(secrets, part)
 			}
