@@ -43,6 +43,27 @@ func (s *Server) newCall(r *http.Request) *call {
 	return c
 }
 
+// explainTimeout is like withTimeoutCode, but names the time limit if the request's own work has used it up. The error
+// would otherwise blame whatever the request waited for next, such as the cluster or a slot.
+func explainTimeout(c *call, err error) error {
+	err = withTimeoutCode(c, err)
+	code := model.CodeOf(err)
+	if (code != model.Unavailable && code != model.Unknown) || c.committed || !c.hasWorkedTooLong() {
+		return err
+	}
+
+	e := model.Errorf(code, "the request needs more time than its limit of %g seconds: split it into requests for "+
+		"fewer hosts or objects", c.srv.cfg.Timeout.Seconds())
+	e.Err = context.DeadlineExceeded
+	if code == model.Unknown {
+		e.Messages = append(e.Messages, unknownOutcome)
+	}
+
+	return e
+}
+
+const unknownOutcome = "the outcome is not known yet: look before trying again"
+
 // withTimeoutCode turns the error of an expired or canceled context into one that tells the client what to do. A read
 // can simply be repeated, but a change may or may not have taken effect. Other errors are returned unchanged.
 func withTimeoutCode(c *call, err error) error {
@@ -61,7 +82,7 @@ func withTimeoutCode(c *call, err error) error {
 
 	return &model.Error{
 		Code:     model.Unknown,
-		Messages: []string{"the outcome is not known yet: look before trying again"},
+		Messages: []string{unknownOutcome},
 		Err:      err,
 	}
 }

@@ -72,6 +72,8 @@ type heldShares struct {
 	releaseCPU func()     // releases the CPU slot; nil if the request has none
 	cpuSince   time.Time  // when the request received the slot
 	isLong     bool       // it has an element in shares.longRenderings
+
+	workTime time.Duration // how long the request has computed, as opposed to waited
 }
 
 func newShares(l limits.Limits) shares {
@@ -360,6 +362,7 @@ func (c *call) releaseCPUSlot() {
 		return
 	}
 
+	c.workTime += time.Since(c.cpuSince)
 	release := c.releaseCPU
 	switch elapsed := time.Since(c.cpuSince); {
 	case c.isLong:
@@ -375,6 +378,30 @@ func (c *call) releaseCPUSlot() {
 
 	c.releaseCPU = nil
 	c.isLong = false
+}
+
+// endRead releases the CPU slot of a read that began at start. A read that asked for no slot has worked all that time.
+func (c *call) endRead(start time.Time) {
+	c.releaseCPUSlot()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.cpuSince.Before(start) {
+		c.workTime = time.Since(start)
+	}
+}
+
+// hasWorkedTooLong reports whether the request has reached its deadline mostly because of its own work.
+func (c *call) hasWorkedTooLong() bool {
+	if !errors.Is(c.req.Context().Err(), context.DeadlineExceeded) {
+		return false
+	}
+
+	c.releaseCPUSlot()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	return c.workTime > c.srv.cfg.Timeout/2
 }
 
 // releaseSlots releases everything that the request holds.

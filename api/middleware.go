@@ -24,7 +24,7 @@ func callFrom(g *gin.Context) *call { return callOf(g.Request.Context()) }
 
 // abort skips the remaining stages. responseMiddleware then sends err to the client.
 func abort(g *gin.Context, err error) {
-	_ = g.Error(withTimeoutCode(callFrom(g), err)) // it returns its argument
+	_ = g.Error(explainTimeout(callFrom(g), err)) // it returns its argument
 	g.Abort()
 }
 

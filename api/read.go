@@ -119,7 +119,7 @@ func readOnce(c *call, view *state.View) (reply, error) {
 func readResponse(c *call, view *state.View) (reply, error) {
 	// Expensive work on this view waits for the organization's share of the CPU, which is released on return.
 	view = view.WithAdmission(c.admit)
-	defer c.releaseCPUSlot()
+	defer c.endRead(time.Now())
 
 	c.setStateHeaders(view.Epoch(), view.Index())
 

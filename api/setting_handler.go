@@ -233,6 +233,11 @@ func (c *call) showOptions(permissions model.Permissions) lookup.Show {
 		s.NoSecret = true
 	}
 
+	// The response to a write may be built after its commit.
+	if c.isRead() {
+		s.StopIfDone = func() { state.StopIfDone(c.req.Context()) }
+	}
+
 	return s
 }
 

@@ -362,7 +362,7 @@ func (s *Server) asCall(
 			err = panicError(c, p)
 		}
 
-		err = withTimeoutCode(c, err)
+		err = explainTimeout(c, err)
 	}()
 
 	if err := findEndpoint(c); err != nil {

@@ -20,6 +20,14 @@ type Show struct {
 	WithSite   bool   // name the site that owns each object and setting
 	Clear      *bool  // if not nil, set to true when a secret is shown in plaintext
 
+	// StopIfDone, if not nil, abandons a read whose request has ended. Settings calls it for each owner and setting.
+	StopIfDone func()
+}
+
+func (s Show) stopIfDone() {
+	if s.StopIfDone != nil {
+		s.StopIfDone()
+	}
 }
 
 // NoteClear records that a secret was shown in plaintext.
@@ -77,6 +85,7 @@ func SettingDoc(s *model.SettingRow) model.Setting {
 // Settings returns an owner's settings, sorted by key, and filtered and masked according to show. A setting without its
 // own schema shows the schema of the parameter with the same key.
 func Settings(r state.Reader, o model.Owner, show Show) []model.Setting {
+	show.stopIfDone()
 	out := []model.Setting{}
 	rows := SettingRows(r, o.ID)
 	if len(rows) == 0 {
@@ -85,6 +94,7 @@ func Settings(r state.Reader, o model.Owner, show Show) []model.Setting {
 
 	schemas := ParameterSchemas(r, o)
 	for _, row := range rows {
+		show.stopIfDone()
 		if row.Owner.OrgID != o.OrgID || (show.Key != "" && show.Key != row.Name) {
 			continue
 		}

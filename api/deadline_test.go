@@ -1,0 +1,64 @@
+package api_test
+
+import (
+	"context"
+	"fmt"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/api"
+)
+
+// seedSlowLists adds 400 environments, each of which makes a list read 4,000 schemas.
+func (s *site) seedSlowLists() *site {
+	for i := range 400 {
+		body := fmt.Sprintf(`{"name": "E%d", "settings": [{"key": "k", "value": 1}]}`, i)
+		s.serveDirectly(exchange{"POST", inAcme + "/environments/", body, 0, ""})
+	}
+
+	parameters := jsonItems(200, `{"name": "p#", "key": "p#", "schema": {"items": {"items": {"secret": true}}}}`)
+	for i := range 20 {
+		body := fmt.Sprintf(`{"name": "a%d", "parameters": [%s]}`, i, parameters)
+		s.play([]exchange{{"POST", inAcme + "/applications/", body, 201, ""}})
+	}
+
+	return s
+}
+
+const timeLimit = "limit of 1 seconds: split it"
+
+func TestListEndsWithItsRequest(t *testing.T) {
+	s := newSite(t, func(c *api.Config) { c.Timeout = time.Second }).seed().seedSlowLists()
+	for _, path := range []string{"/environments/", "/tree/settings/"} {
+		ctx, leave := context.WithCancel(t.Context())
+		time.AfterFunc(100*time.Millisecond, leave)
+		r := httptest.NewRequestWithContext(ctx, "GET", "/api"+inAcme+path, nil)
+		r.SetBasicAuth("admin", adminPassword)
+		response := httptest.NewRecorder()
+		start := time.Now()
+		s.api.Handler().ServeHTTP(response, r)
+		if response.Code != 503 || strings.Contains(response.Body.String(), timeLimit) {
+			t.Errorf("%s after %s: %d %.100s", path, time.Since(start), response.Code, response.Body)
+		}
+	}
+
+	s.expectWithinMemory("GET", inAcme+"/environments/", "", 503, timeLimit)
+}
+
+func TestWriteThatComputesUntilItsDeadlineNamesTheLimit(t *testing.T) {
+	s := newSite(t, func(c *api.Config) { c.Timeout = time.Second }).seed()
+	for i := range 40 {
+		host := fmt.Sprint("h", i)
+		s.enrolledHost("acme", "Dev", host)
+		path := inAcme + "/environments/Dev/hosts/" + host + "/applications/"
+		s.play([]exchange{{"POST", path, `{"application": "web"}`, 201, ""}})
+	}
+
+	body, _ := form("file", "${_host.name}<#list 1..2000000000 as x>${(x * x)?c[0..<0]}</#list>")
+	a := s.serveDirectly(exchange{"POST", inAcme + "/applications/web/files/site.conf/content", body, 0, ""})
+	if !strings.Contains(a.Body.String(), timeLimit) {
+		t.Errorf("%d %.200s", a.Code, a.Body)
+	}
+}
