@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/internal/limits"
 )
 
 // seedSlowLists adds 400 environments, each of which makes a list read 4,000 schemas.
@@ -29,8 +30,20 @@ func (s *site) seedSlowLists() *site {
 
 const timeLimit = "limit of 1 seconds: split it"
 
+// shortenTimeout allows one second for each later call of serveDirectly. On a busy machine, the setup needs more.
+func (s *site) shortenTimeout() {
+	var err error
+	s.api, err = api.New(api.Config{
+		Store: s.db, Hasher: cheapHasher(), Log: newLog(), Limits: limits.Default(), Timeout: time.Second,
+	})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
 func TestListEndsWithItsRequest(t *testing.T) {
-	s := newSite(t, func(c *api.Config) { c.Timeout = time.Second }).seed().seedSlowLists()
+	s := newSite(t).seed().seedSlowLists()
+	s.shortenTimeout()
 	for _, path := range []string{"/environments/", "/tree/settings/"} {
 		ctx, leave := context.WithCancel(t.Context())
 		time.AfterFunc(100*time.Millisecond, leave)
@@ -48,7 +61,7 @@ func TestListEndsWithItsRequest(t *testing.T) {
 }
 
 func TestWriteThatComputesUntilItsDeadlineNamesTheLimit(t *testing.T) {
-	s := newSite(t, func(c *api.Config) { c.Timeout = time.Second }).seed()
+	s := newSite(t).seed()
 	for i := range 40 {
 		host := fmt.Sprint("h", i)
 		s.enrolledHost("acme", "Dev", host)
@@ -56,6 +69,7 @@ func TestWriteThatComputesUntilItsDeadlineNamesTheLimit(t *testing.T) {
 		s.play([]exchange{{"POST", path, `{"application": "web"}`, 201, ""}})
 	}
 
+	s.shortenTimeout()
 	body, _ := form("file", "${_host.name}<#list 1..2000000000 as x>${(x * x)?c[0..<0]}</#list>")
 	a := s.serveDirectly(exchange{"POST", inAcme + "/applications/web/files/site.conf/content", body, 0, ""})
 	if !strings.Contains(a.Body.String(), timeLimit) {
