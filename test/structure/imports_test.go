@@ -271,7 +271,8 @@ func TestRulesCreateNoContextsOrBudgetsOfTheirOwn(t *testing.T) {
 		}
 
 		// Only the command line runs Git and checks a directory.
-		if under(filepath.ToSlash(path), "../../core/site/sitedir", "../../core/site/check") {
+		if under(filepath.ToSlash(path), "../../core/site/sitedir/gitsource.go", "../../core/site/sitedir/gitignore.go",
+			"../../core/site/sitedir/guard.go", "../../core/site/check") {
 			return nil
 		}
 
