@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
 	"slices"
 	"testing"
 )
@@ -27,6 +29,24 @@ func countAllocations(f func()) int64 {
 	f()
 	runtime.ReadMemStats(&after)
 	return int64(after.Mallocs - before.Mallocs)
+}
+
+// pauseCollector finishes a garbage collection, and prevents more until resume is called. The cleanups that follow a
+// collection allocate in the background, and a large operation leaves enough of them to double a small one's count.
+func pauseCollector() (resume func()) {
+	percent := debug.SetGCPercent(-1)
+	runtime.GC()
+	for hasPendingCleanups() {
+		runtime.Gosched()
+	}
+
+	return func() { debug.SetGCPercent(percent) }
+}
+
+func hasPendingCleanups() bool {
+	samples := []metrics.Sample{{Name: "/gc/cleanups/queued:cleanups"}, {Name: "/gc/cleanups/executed:cleanups"}}
+	metrics.Read(samples)
+	return samples[0].Value.Uint64() > samples[1].Value.Uint64()
 }
 
 func exceeds(count, reference int64) bool { return float64(count) > tolerance*float64(reference) }

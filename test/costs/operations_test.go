@@ -117,23 +117,32 @@ func measureOperations(t *testing.T, operations []operation, hosts int) map[stri
 	s := newServer(t, hosts)
 	costs := map[string]cost{}
 	for _, op := range operations {
-		// The first run of a small operation mostly fills caches. In a large one, that doesn't matter.
-		if !op.isPerHost {
-			op.run(s, "600")
-		}
-
-		var rolloutID string
-		costs[op.name] = s.measure(func() { rolloutID = op.run(s, "640") })
-		switch {
-		case rolloutID == "":
-		case op.isPerHost:
-			s.expectSucceeded(rolloutID, hosts)
-		default:
-			s.expectSucceeded(rolloutID, 1)
-		}
+		costs[op.name] = op.measure(s, hosts)
 	}
 
 	return costs
+}
+
+// measure returns the cost of the operation in a fleet with a number of hosts.
+func (op operation) measure(s *server, hosts int) cost {
+	// The first run of a small operation mostly fills caches. In a large one, that doesn't matter.
+	if !op.isPerHost {
+		resume := pauseCollector()
+		defer resume()
+		op.run(s, "600")
+	}
+
+	var rolloutID string
+	result := s.measure(func() { rolloutID = op.run(s, "640") })
+	switch {
+	case rolloutID == "":
+	case op.isPerHost:
+		s.expectSucceeded(rolloutID, hosts)
+	default:
+		s.expectSucceeded(rolloutID, 1)
+	}
+
+	return result
 }
 
 func TestServerOperationsKeepTheirCosts(t *testing.T) { synctest.Test(t, compareOperations) }
