@@ -62,6 +62,9 @@ func (ex *execution) openTrial(title string) {
 	ex.trial.Canceled = func() bool { return ex.a.journal.Canceled(ex.order.ID) }
 	ex.trial.IsSafe = !slices.ContainsFunc(ex.steps, step.isRisky)
 	ex.failed = ex.trial.Reason != ""
+	if !ex.trial.HasBegun() {
+		ex.trial.AlreadyDue = ex.a.journal.RestartsDue()
+	}
 }
 
 func (s step) isRisky() bool { return s.Risky != nil }
@@ -236,6 +239,28 @@ func (a *Agent) endTrial(ctx context.Context, t *risky.Trial, rejection risky.Re
 	}
 
 	return a.retryWrite(ctx, func() error { return t.End(ctx, rejection) })
+}
+
+// dropUndoneRestarts drops the restarts and notifications that a reverted order has made due. The files that needed
+// them are gone, and the rollback has repeated the ones that the order had tried.
+func (ex *execution) dropUndoneRestarts(ctx context.Context) error {
+	// A partial rollback may have left a file or failed to restart a service. After a reboot, any program may have read
+	// the new files.
+	if ex.trial.Partial || ex.trial.Rebooted {
+		return nil
+	}
+
+	for _, key := range ex.a.journal.RestartsDue() {
+		if slices.Contains(ex.trial.AlreadyDue, key) {
+			continue
+		}
+
+		if err := ex.a.retryWrite(ctx, func() error { return ex.a.journal.DropRestart(key) }); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // markUndone replaces the results of an order that was reverted. Steps that could not be reverted get an error, and one

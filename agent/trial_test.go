@@ -75,3 +75,50 @@ func TestFailedDownloadIsReportedAfterItsOrderIsUndone(t *testing.T) {
 		t.Errorf("the results are %+v, want a failed download in the second", steps)
 	}
 }
+
+func TestRollbackDropsOnlyTheRestartsThatItMakesUnnecessary(t *testing.T) {
+	t.Parallel()
+	file := func(value string) wire.Step { return watched(notifying(apply("files", "/a", value))) }
+	riskyFile := file("bad")
+	riskyFile.Risky = &wire.Risky{Timeout: 3600}
+	service := apply("services", "s", "")
+	service.Restart = []int{0}
+	failure := apply("files", "/broken", "1")
+	failure.Fail = "its template has a mistake"
+	permanent := apply("files", "/new", "1") // a FakeType can't remove it
+
+	for name, c := range map[string]struct {
+		earlier, undone []wire.Step
+		runs            int
+	}{
+		"complete":    {[]wire.Step{file("1")}, []wire.Step{riskyFile, failure}, 0},
+		"partial":     {[]wire.Step{file("1")}, []wire.Step{riskyFile, permanent, failure}, 1},
+		"already due": {[]wire.Step{file("1"), failure}, []wire.Step{riskyFile, failure}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newTestAgent(t)
+			s.services.running["s"] = true
+
+			// Each order has a new agent, which knows only what is on disk.
+			run := func(n int, steps ...wire.Step) wire.StepResult {
+				s.start()
+				defer s.stop()
+				order := s.order(n, append(steps, service, reloadIfNotified())...)
+				s.send(order)
+				s.receipt(s.sequence(order.ID))
+				return s.outcome(order.ID)[0]
+			}
+
+			run(1, c.earlier...)
+			if result := run(2, c.undone...); result.Status != wire.StatusUndone {
+				t.Fatalf("the file was not restored: %+v", result)
+			}
+
+			s.services.acts = nil
+			run(3, file("1"))
+			if s.services.actCount("restart s") != c.runs || s.services.actCount("reload s") != c.runs {
+				t.Errorf("the next order ran %q, want %d of both the restart and the reload", s.services.acts, c.runs)
+			}
+		})
+	}
+}

@@ -417,17 +417,19 @@ func (ex *execution) keepReason(v verdict) string {
 	return ""
 }
 
-// judgeRollback waits for the services that a rollback has restored, and reports the outcome in the steps' results.
+// judgeRollback waits for the services that a rollback has restored, and reports the outcome in the steps' results. If
+// they all run the old version again, the order's restarts are no longer due.
 func (ex *execution) judgeRollback(ctx context.Context) error {
 	m := ex.a.health
 	if m == nil || len(ex.steps) == 0 {
 		ex.markUndone("")
-		return nil
+		return ex.dropUndoneRestarts(ctx)
 	}
 
 	v := verdict{culprit: ex.trial.Step}
 	declared := ex.a.watchedServices(ctx)
 	v.judged, v.err = m.Touched(ctx, declared, false)
+	mayRunNewVersion := ex.hasSkippedAny(ctx, v.judged)
 	for _, unit := range ex.trial.Broken {
 		service := declared[unit]
 		service.MustRun = true
@@ -453,7 +455,36 @@ func (ex *execution) judgeRollback(ctx context.Context) error {
 		ex.markUndone("; the old version is running again")
 	}
 
-	return ex.recordVerdict(ctx, v)
+	if err := ex.recordVerdict(ctx, v); err != nil {
+		return err
+	}
+
+	// Unlike v.problems, the recorded verdict survives a crash of the agent.
+	if v.err == nil && !mayRunNewVersion && len(m.BrokenBy(ex.owners())) == 0 {
+		return ex.dropUndoneRestarts(ctx)
+	}
+
+	return nil
+}
+
+// hasSkippedAny reports whether the order has skipped one of the touched services, and the rollback has therefore not
+// restarted it. Something else, such as a script, has then restarted the service, perhaps with the new files.
+func (ex *execution) hasSkippedAny(ctx context.Context, touched health.Services) bool {
+	var skipped []string
+	restored := slices.Clone(ex.trial.Restart)
+	for _, s := range ex.steps {
+		units := maps.Keys(ex.a.declaredBy(ctx, s.Type, s.Resource, s.Want))
+		if r := ex.results[s.num]; r.Status == wire.StatusSkipped {
+			skipped = slices.AppendSeq(skipped, units)
+		} else if r.Changed || r.Status == wire.StatusError {
+			restored = slices.AppendSeq(restored, units)
+		}
+	}
+
+	return slices.ContainsFunc(skipped, func(unit string) bool {
+		_, isTouched := touched[unit]
+		return isTouched && !slices.Contains(restored, unit)
+	})
 }
 
 // recordVerdict stores which services are broken. If that is unknown, it leaves them to the next order.

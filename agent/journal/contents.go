@@ -154,6 +154,8 @@ func (c *contents) apply(r record) error {
 	case kindForget: // a resource is no longer watched for drift
 		delete(c.alerts, r.Key)
 		c.dropAlerts(r.Key)
+	case kindDropped:
+		delete(c.restartsDue, r.Key)
 	case kindReceipt: // the orchestrator has confirmed these messages
 		for _, s := range r.Sequences {
 			delete(c.outstanding, s)

@@ -413,6 +413,20 @@ func (j *Journal) RestartDue(key string) bool {
 	return j.contents.restartsDue[key]
 }
 
+// RestartsDue returns the sorted keys for which RestartDue is true.
+func (j *Journal) RestartsDue() []string {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return slices.Sorted(maps.Keys(j.contents.restartsDue))
+}
+
+// DropRestart records that a restart or notification is no longer due, although no step has handled it.
+func (j *Journal) DropRestart(key string) error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.append(record{Kind: kindDropped, Key: key}, true)
+}
+
 // Alert stores an alert and returns it with its sequence. It is outstanding until Receipt confirms it or a
 // newer alert of the same resource replaces it. LastAlert returns digest while the resource is not compliant.
 func (j *Journal) Alert(a wire.Alert, digest string) (wire.Alert, error) {

@@ -22,6 +22,7 @@ const (
 	kindResult   = "result"   // the outcome of an order, outstanding until its receipt
 	kindAlert    = "alert"    // an alert, outstanding until its receipt
 	kindForget   = "forget"   // a resource is no longer watched
+	kindDropped  = "dropped"  // a restart or notification is no longer due
 	kindReceipt  = "receipt"  // messages were confirmed
 	kindLogin    = "login"    // the login counter
 	kindCancel   = "cancel"   // an order was canceled

@@ -48,6 +48,8 @@ type Record struct {
 	// there is no deadline.
 	Marks    []wire.Risky `json:"marks,omitempty"`
 	Services []string     `json:"services,omitempty"` // that read the files of the change
+	// AlreadyDue has the journal's keys of the restarts and notifications that were due before the change.
+	AlreadyDue []string `json:"alreadyDue,omitempty"`
 
 	Boot       string        `json:"boot"`
 	PID        int           `json:"pid"`               // of the process that runs the change

@@ -358,8 +358,11 @@ func (t *Trial) End(ctx context.Context, rejection Rejection) error {
 	return t.decide(ctx, rejection, t.m.end)
 }
 
+// HasBegun reports whether the record is stored, which happens before the first step changes something.
+func (r Record) HasBegun() bool { return r.PID != 0 }
+
 // IsOpen reports whether a step has changed something, and the change is neither kept nor reverted yet.
-func (r Record) IsOpen() bool { return r.PID != 0 && r.Ended.IsZero() }
+func (r Record) IsOpen() bool { return r.HasBegun() && r.Ended.IsZero() }
 
 // decide reverts the change if there is a reason for that, and otherwise calls keep.
 func (t *Trial) decide(ctx context.Context, rejection Rejection, keep func(*Record) error) error {
