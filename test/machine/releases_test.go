@@ -85,8 +85,8 @@ func (r *rig) declare(v release) []string {
 	return []string{"apply", "site", "--yes"}
 }
 
-// failsOnHost runs a command that must exit with status 3, and checks that its output has all parts.
-func (r *rig) failsOnHost(args []string, parts ...string) {
+// failsOnHost runs a command that must exit with status 3, and returns its output, which must have all parts.
+func (r *rig) failsOnHost(args []string, parts ...string) string {
 	r.t.Helper()
 	out, err := r.tryMuster(args...)
 	if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() != 3 {
@@ -95,6 +95,7 @@ func (r *rig) failsOnHost(args []string, parts ...string) {
 
 	r.t.Log(out[strings.LastIndex(out, "muster: "):])
 	r.contains(out, parts...)
+	return out
 }
 
 // addHost returns a copy of the rig with another guest, which accepts connections and is enrolled under a name.
