@@ -10,12 +10,29 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
+// This file decides when a change removes the resources that an edit has dropped. A task that creates or updates a
+// resource is an apply. A task that removes a resource, or restores its original state, is a release. That has nothing
+// to do with the release of a revision.
+//
+// Releases normally run after all applies, so that a failed change leaves the old resources in place. But an old
+// resource can block an apply. Suppose that an edit replaces the file /etc/shop with a directory, and the service cart
+// with shop, and also drops the package wget:
+//
+//	Release                  Blocks                        Because
+//	remove file /etc/shop    create directory /etc/shop    both need the same path
+//	stop service cart        start service shop            both may need the same port
+//	remove package wget      nothing
+//
+// The first two releases move in front of the applies that they block, and wget is removed at the end. A release that
+// has moved names an apply as its successor. If shop doesn't start, the agent therefore starts cart again.
+
 // taskRange has the numbers of the first and last task of a set. The zero value is empty.
 type taskRange struct {
 	first, last int
 	found       bool
 }
 
+// with returns the smallest range that covers both ranges.
 func (s taskRange) with(other taskRange) taskRange {
 	if !s.found || !other.found {
 		return cmp.Or(s, other)
@@ -117,7 +134,7 @@ func writersOf(name string, files map[string][]string) (types []string) {
 }
 
 // indexApplies indexes the tasks that apply resources by their type and by the paths and shared files that they occupy,
-// so that applyIndex.needing can find the tasks that a resource being removed is in the way of. files has, by resource
+// so that blockedOnDisk can find the tasks that a resource being removed is in the way of. files has, by resource
 // type, the paths that the type writes implicitly.
 func indexApplies(tasks []model.Task, files map[string][]string) applyIndex {
 	index := applyIndex{
@@ -173,7 +190,7 @@ func indexApplies(tasks []model.Task, files map[string][]string) applyIndex {
 	return index
 }
 
-// needing returns the range of apply tasks that are blocked by the resource that a release task removes or restores,
+// blockedOnDisk returns the range of applies that are blocked by the resource that a release removes or restores,
 // because they use the same path, a path above or below it, or the same shared file. The release must run before the
 // first task of the range. The last task is its successor, which must succeed for the release to be final. The range is
 // empty if nothing is blocked.
@@ -181,7 +198,7 @@ func indexApplies(tasks []model.Task, files map[string][]string) applyIndex {
 // If an apply takes over the path, the first such apply is the successor. If they only share a file, any later apply
 // could be, so the range extends to the last one. files has, by resource type, the paths that the type writes
 // implicitly.
-func (a applyIndex) needing(release *model.Task, files map[string][]string) taskRange {
+func (a applyIndex) blockedOnDisk(release *model.Task, files map[string][]string) taskRange {
 	// The agent finds a user's keys only while the account exists.
 	if user, _, _ := strings.Cut(release.Resource, "#"); release.Type == "sshkeys" && a.absentUsers[user].found {
 		return a.absentUsers[user]
@@ -239,7 +256,7 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 
 	// Task i has the sort position 3i+2. That leaves 3i for releases that must run just before it, and 3i+1 for the
 	// removals that wait for those releases.
-	needs := listNeeds(tasks)
+	blocked := listBlockedApplies(tasks)
 	waiting := waitingRemovals(tasks[:firstAction])
 	order := make([]int, len(tasks))
 	position := make([]int, len(tasks))
@@ -248,9 +265,9 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 		order[i] = i
 		position[i] = 3*i + 2
 		task.Successor = ""
-		if need := needs[i]; need.found {
-			position[i] = 3 * need.first
-			task.Successor = tasks[need.last].Type + "/" + tasks[need.last].Resource
+		if applies := blocked[i]; applies.found {
+			position[i] = 3 * applies.first
+			task.Successor = tasks[applies.last].Type + "/" + tasks[applies.last].Resource
 		} else if task.Verb == VerbRelease && i < firstAction {
 			position[i] = 3 * firstAction
 		} else if i < firstAction && waiting[task.Type] && isRemoval(task) {
@@ -304,58 +321,72 @@ func waitingRemovals(tasks []model.Task) map[string]bool {
 	return waiting
 }
 
-// listNeeds returns, for each task that releases (removes or restores) a resource, the range of apply tasks that it
-// must run before. The range is empty for other tasks, and for releases that can wait until the end.
-func listNeeds(tasks []model.Task) []taskRange {
+// listBlockedApplies returns, by task number, the range of applies that each release blocks. The release must run
+// before the first of them, and the last is its successor. The range is empty for a release that can wait until the
+// end, and for all other tasks.
+func listBlockedApplies(tasks []model.Task) []taskRange {
 	files := filesOfTypes()
-	index := indexApplies(tasks, files)
+	applies := indexApplies(tasks, files)
 	restarts := restartedBy(tasks)
+	blockedByService := applies.blockedByService(slices.ContainsFunc(tasks, isPackageRelease))
+	lastStop := lastServiceStop(tasks)
 
-	// A new service or container may need the port of one that stops. If packages are replaced, installing one may start
-	// it. A user cannot be removed while a service runs as that user.
-	starting := index.types[model.TypeServices].with(index.types[resourcetype.Containers])
-	starting = starting.with(index.anyAbsentUser)
-	releasesPackage := func(task model.Task) bool {
-		return task.Verb == VerbRelease && task.Type == model.TypePackages
-	}
-	if slices.ContainsFunc(tasks, releasesPackage) {
-		starting = starting.with(index.types[model.TypePackages])
-	}
-
-	needs := make([]taskRange, len(tasks))
-	var stop taskRange // the needs of a later task that stops a service
-
-	// Go backward, so that stop is known for the tasks that precede a service's stop.
-	for i := range slices.Backward(tasks) {
-		task := &tasks[i]
-		if task.Verb != VerbRelease {
+	blocked := make([]taskRange, len(tasks))
+	for i := range tasks {
+		release := &tasks[i]
+		if release.Verb != VerbRelease {
 			continue
 		}
 
-		sameType := index.types[task.Type]
+		blockedOnDisk := applies.blockedOnDisk(release, files)
+		replacements := applies.types[release.Type] // any resource of the same type may replace this one
+		precedesEarlyStop := i < lastStop && blockedByService.found
 		switch {
-		case task.Action == actionStop:
-			needs[i] = starting
-			stop = starting
-		case task.Type == resourcetype.Containers:
-			needs[i] = starting
-		case stop.found && model.IsEntryType(task.Type):
-			// This item of the application's "resources" list comes before a service's stop, because it may need the service
-			// running. The stop moves ahead of certain applies, so the item has to move at least as far. The call to until
-			// extends the range to the last apply of the same type, which may be the item's replacement.
-			needs[i] = stop.with(index.needing(task, files)).until(sameType)
+		case release.Action == actionStop || release.Type == resourcetype.Containers:
+			blocked[i] = blockedByService
+		case precedesEarlyStop && model.IsEntryType(release.Type):
+			// Removing a resource such as a plugin's database may need the service, so it must stay ahead of the stop.
+			blocked[i] = blockedByService.with(blockedOnDisk).until(replacements)
+		case blockedOnDisk.found:
+			blocked[i] = blockedOnDisk
+		case replacements.found && (release.Type == "archives" || release.Type == "git"):
+			// A service may run from the old directory until it restarts, so this release waits until the end.
 		default:
-			// Release a file before the service that restarts for it, unless the service may still be running from a replaced
-			// archive or checkout.
-			needs[i] = index.needing(task, files)
-			runsFromIt := sameType.found && (task.Type == "archives" || task.Type == "git")
-			if !needs[i].found && restarts[i].found && !runsFromIt {
-				needs[i] = restarts[i].until(sameType)
-			}
+			// If a service restarts because a file is dropped, the file must be gone by then.
+			blocked[i] = restarts[i].until(replacements)
 		}
 	}
 
-	return needs
+	return blocked
+}
+
+// blockedByService returns the range of applies that may fail while a dropped service or container is still running.
+func (a applyIndex) blockedByService(removesPackages bool) taskRange {
+	// Another service or container may need its port.
+	blocked := a.types[model.TypeServices].with(a.types[resourcetype.Containers])
+
+	// A package that replaces another one may start such a service during its installation.
+	if removesPackages {
+		blocked = blocked.with(a.types[model.TypePackages])
+	}
+
+	// A user cannot be removed while a service runs as that user.
+	return blocked.with(a.anyAbsentUser)
+}
+
+func isPackageRelease(task model.Task) bool {
+	return task.Verb == VerbRelease && task.Type == model.TypePackages
+}
+
+// lastServiceStop returns the number of the last task that stops a dropped service, or -1.
+func lastServiceStop(tasks []model.Task) int {
+	for i, task := range slices.Backward(tasks) {
+		if task.Verb == VerbRelease && task.Action == actionStop {
+			return i
+		}
+	}
+
+	return -1
 }
 
 // restartedBy returns, for each task, the range of applies that restart a service if that task changes something.
