@@ -2,6 +2,7 @@ package gate
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/muster-hq/muster/core/change/delivery"
@@ -11,6 +12,9 @@ import (
 
 // Places decides which of an environment's hosts may start a change now, according to its maintenance windows and its
 // limit of concurrent hosts. Each host in progress takes one place.
+//
+// For example, an environment with 20 hosts and a limit of 10% has two places. If web1 is having its turn in a rollout
+// while a driver is restarting the machine of web2, both are taken, and web3 has to wait.
 type Places struct {
 	r            state.Reader
 	orgID, envID string
@@ -67,7 +71,7 @@ func (p *Places) WaitReason(hostID string, anyTime bool) string {
 	}
 
 	if p.busy == nil {
-		p.count()
+		p.load()
 	}
 
 	if !p.busy[hostID] && len(p.busy) >= p.limit {
@@ -87,39 +91,68 @@ func (p *Places) Take(hostID string, anyTime bool) string {
 	return why
 }
 
-// count finds the hosts in progress: those whose turn is running, those on whose machine a driver works, and those
-// that are still running an order from before a restore, whose turn the snapshot may lack.
-func (p *Places) count() {
-	var ids []string
-	for _, row := range state.List[model.RolloutHostRow](p.r, model.RunningIn(p.envID)) {
-		ids = append(ids, row.HostID)
-	}
+// load reads how many places there are, and which hosts have taken one.
+func (p *Places) load() {
+	p.limit = p.countPlaces()
+	p.busy = p.findBusyHosts()
+}
 
-	for _, w := range state.List[model.MachineWork](p.r, model.MachineWorkOf(p.orgID)) {
-		if h, ok := state.Get[model.HostRow](p.r, w.HostID); ok && h.EnvID() == p.envID && w.Blocks() {
-			ids = append(ids, h.ID)
+// countPlaces returns how many hosts may be in progress. Like a batch size, the limit is a number or a percentage.
+func (p *Places) countPlaces() int {
+	hosts := state.Keys[model.HostRow](p.r, model.ObjectsOf(p.envID))
+	return model.Waves{Batch: p.gates.MaxHosts}.Size(len(hosts))
+}
+
+// findBusyHosts returns the set of the IDs of the hosts that take a place.
+func (p *Places) findBusyHosts() map[string]bool {
+	busy := map[string]bool{}
+	for _, id := range slices.Concat(p.hostsInTurn(), p.hostsWithDriverWork(), p.hostsBusyBeforeRestore()) {
+		// The limit keeps enough hosts in service, and a machine that is still being provisioned isn't one of them.
+		if machine, ok := state.Get[model.MachineRow](p.r, id); !ok || !machine.Provisioning {
+			busy[id] = true
 		}
 	}
 
-	// A transaction must not conflict with this range, which changes with every order in the organization.
+	return busy
+}
+
+// hostsInTurn returns the hosts that are having their turn in any rollout.
+func (p *Places) hostsInTurn() (ids []string) {
+	for _, turn := range state.List[model.RolloutHostRow](p.r, model.RunningIn(p.envID)) {
+		ids = append(ids, turn.HostID)
+	}
+
+	return ids
+}
+
+// hostsWithDriverWork returns the hosts whose machine a platform's driver is working on, for example to power it off.
+func (p *Places) hostsWithDriverWork() (ids []string) {
+	for _, work := range state.List[model.MachineWork](p.r, model.MachineWorkOf(p.orgID)) {
+		if p.isInEnvironment(work.HostID) && work.Blocks() {
+			ids = append(ids, work.HostID)
+		}
+	}
+
+	return ids
+}
+
+// hostsBusyBeforeRestore returns the hosts that are still running an order from before the cluster was restored from
+// a backup. The backup may be older than their turn, in which case hostsInTurn misses them.
+func (p *Places) hostsBusyBeforeRestore() (ids []string) {
+	// Read outside the transaction, which would otherwise conflict with every new order in the organization.
 	for _, order := range state.List[model.Order](state.Committed(p.r), model.OpenOrdersIn(p.orgID)) {
-		if order.Epoch == p.r.Epoch() {
-			continue
-		}
-
-		if h, ok := state.Get[model.HostRow](p.r, order.HostID); ok && h.EnvID() == p.envID {
-			ids = append(ids, h.ID)
+		isFromBeforeRestore := order.Epoch != p.r.Epoch() // each restore starts a new epoch
+		if isFromBeforeRestore && p.isInEnvironment(order.HostID) {
+			ids = append(ids, order.HostID)
 		}
 	}
 
-	p.busy = map[string]bool{}
-	for _, id := range ids {
-		if i, ok := state.Get[model.MachineRow](p.r, id); !ok || !i.Provisioning {
-			p.busy[id] = true
-		}
-	}
+	return ids
+}
 
-	p.limit = model.Waves{Batch: p.gates.MaxHosts}.Size(len(state.Keys[model.HostRow](p.r, model.ObjectsOf(p.envID))))
+func (p *Places) isInEnvironment(hostID string) bool {
+	host, ok := state.Get[model.HostRow](p.r, hostID)
+	return ok && host.EnvID() == p.envID
 }
 
 // UntilWindow returns the time until the next window of an organization opens, or most if that is sooner.

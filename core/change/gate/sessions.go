@@ -99,7 +99,7 @@ func CheckNewSession(r state.Reader, host *model.HostRow, actor model.Actor) err
 	}
 
 	places := NewPlaces(r, host.OrgID, host.EnvID(), gates)
-	places.count()
+	places.load()
 	for _, ids := range open {
 		for _, id := range ids {
 			places.busy[id] = true
