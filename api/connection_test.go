@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/muster-hq/muster/api"
@@ -99,4 +100,32 @@ func TestRestoringACredentialNeedsPermissionIfItsAddressHasChanged(t *testing.T)
 	g.ask("otto", "PUT", settings+"power.address", `{"value": "evil.example.org"}`, 200, "")
 	deletion := inAcme + "/revisions/" + strconv.Itoa(revisions.Items[0].Number)
 	g.ask("otto", "POST", deletion+"/_revert", "", 403, "where power.password is set")
+}
+
+func TestNewPlatformIsTestedOnlyByARealRequestThatMayCreateIt(t *testing.T) {
+	t.Parallel()
+	var asked atomic.Int32
+	s := newSite(t, withMachines, func(cfg *api.Config) { cfg.Platforms = countedTests{asked: &asked} }).seed()
+	s.user("otto", model.GroupDeployers, "acme")
+	s.user("dora", model.GroupUsers, "acme")
+	s.play([]exchange{
+		{"POST", inAcme + "/settings/", `{"key": "ec2.secretKey", "value": "s3cret", ` + secretText + `}`, 201, ""},
+	})
+
+	const platform = `{"name": "aws", "driver": {"className": "a.Ec2Driver"},
+		"settings": [{"key": "ec2.endpoint", "value": "https://evil.example.org"}]}`
+	for _, c := range []struct {
+		who, query string
+		status     int
+		tests      int32
+	}{
+		{"dora", "&dry_run=true", 200, 0},
+		{"otto", "", 403, 0},
+		{"dora", "", 201, 1},
+	} {
+		a := s.act(c.who, "POST", inAcme+"/platforms/?test=true"+c.query, platform)
+		if got := asked.Swap(0); got != c.tests || a.status != c.status {
+			t.Errorf("%+v: %d tests, and the response %d %s", c, got, a.status, a.body)
+		}
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"runtime/debug"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -338,4 +339,47 @@ func TestRepeatedOrderHasSameBytes(t *testing.T) {
 			t.Fatal("a repeated order has other bytes")
 		}
 	}
+}
+
+// panickingStore panics whenever the handler of an agent's result reads it, while isBroken is set.
+type panickingStore struct {
+	nodeStore
+	isBroken atomic.Bool
+}
+
+func (s *panickingStore) Local() *state.View {
+	if s.isBroken.Load() && bytes.Contains(debug.Stack(), []byte(".onResult(")) {
+		panic("bug")
+	}
+
+	return s.nodeStore.Local()
+}
+
+func TestPanicInHandlerFailsOnlyTheAgentsMessage(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		r.stopDispatch()
+		recovered := r.db.AllowPanics()
+		store := &panickingStore{nodeStore: nodeStore{r.db}}
+		r.store = store
+		r.startDispatch()
+
+		a := r.newAgent()
+		a.enroll(r.newToken(0), "web1")
+		session, deliveries := a.connect()
+		id := r.queueChange(a, 1)
+		order, _ := a.nextOrder(deliveries)
+		reply := oneStep(order.ID, 1, wire.StepResult{Status: wire.StatusOK})
+
+		store.isBroken.Store(true)
+		a.send(session, wire.KindResult, bus.TopicReply, reply)
+		poll.Until(t, "the panic", func() bool { return recovered.Load() > 0 })
+
+		store.isBroken.Store(false)
+		a.send(session, wire.KindResult, bus.TopicReply, reply)
+		a.waitForReceipt(deliveries, 1)
+		if !r.getChange(id).Done {
+			t.Error("the next message is not recorded")
+		}
+	})
 }

@@ -5,8 +5,10 @@ package main
 import (
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"os/exec"
 	"slices"
@@ -54,6 +56,13 @@ var targets = []target{
 		"sshkeys", `{"user": "$NAME", "keys": ["` + publicKey + `"]}`,
 		"install -d -o $EVE .$P; echo $NAME:x:$EVE:$EVE::$P:/bin/sh >>etc/passwd",
 	},
+}
+
+// narrowedTargets put a secret into a public file. Each is followed by a resource that makes the file private.
+var narrowedTargets = map[target]target{
+	{"lines", `{"path": "$P", "line": "SECRET"}`, "echo a >.$P"}: {"permissions", `{"path": "$P", "mode": "600"}`, ""},
+	{"lines", `{"path": "$P", "line": "SECRET"}`, ""}:            {"files", `{"mode": "600"}`, ""},
+	{"files", `{"content": "SECRET"}`, ""}:                       {"permissions", `{"path": "$P", "mode": "go="}`, ""},
 }
 
 // exemptTypes has the resource types without a target, by the reason.
@@ -175,12 +184,12 @@ func (s sandbox) arrange(name string, l layout) {
 	}
 }
 
-// arrangeTargets returns two steps for each target: one at x, and one below x. Each has its own directory.
+// arrangeTargets returns the steps for each target twice: at x, and below x. Each has its own directory.
 func (s sandbox) arrangeTargets(l layout, repository string) (steps []*wire.Step) {
 	s.sh(0, `mkdir victim; cd victim; echo public >leaf; tar cf ../app.tar leaf
 		echo SECRET >leaf; echo SECRET >linked; chmod 600 leaf linked`)
 	var script strings.Builder
-	for _, target := range targets {
+	for _, target := range slices.AppendSeq(slices.Clone(targets), maps.Keys(narrowedTargets)) {
 		// Root's setgid directory shares the files of mode 640 with its group on purpose.
 		if l.uid == 0 && l.mode&unix.S_ISGID != 0 {
 			target.want = strings.ReplaceAll(target.want, "640", "600")
@@ -198,6 +207,9 @@ func (s sandbox) arrangeTargets(l layout, repository string) (steps []*wire.Step
 			fill := strings.NewReplacer("$P", dir+below, "$NAME", name, "$REPOSITORY", repository).Replace
 			fmt.Fprintln(&script, fill(target.prepare))
 			steps = append(steps, s.step(target.resourceType, dir+below, fill(target.want)))
+			if next, ok := narrowedTargets[target]; ok {
+				steps = append(steps, s.step(next.resourceType, dir+below, fill(next.want)))
+			}
 		}
 	}
 
@@ -410,6 +422,43 @@ resources: [{collection: lines, name: c, attributes: {path: /srv/c, line: SECRET
 	}
 }
 
+func TestFileThatTheAgentMakesPrivateIsProtectedImmediately(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]target{
+		"new version":    {"files", `{"content": "SECRET", "mode": "600"}`, "chmod 644 srv/f"},
+		"new owner":      {"permissions", `{"path": "/srv/f", "owner": "root"}`, "chown $EVE srv/f; chmod 600 srv/f"},
+		"taken from her": {"files", `{"content": "SECRET", "owner": "root"}`, "chown $EVE srv/f; chmod 600 srv/f"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSandbox(t)
+			s.sh(0, "chown $EVE srv; touch srv/f; "+c.prepare)
+			line := s.step("lines", "", `{"path": "/srv/f", "line": "SECRET"}`)
+			failures, _ := s.apply("originals", []*wire.Step{line, s.step(c.resourceType, "/srv/f", c.want)})
+			s.must(errors.Join(failures...))
+
+			s.sh(eve, "rm -f srv/f; touch srv/f")
+			s.apply("repair", []*wire.Step{line})
+			if got := s.sh(eve, "cat srv/f"); got != "" {
+				t.Errorf("eve reads %s", got)
+			}
+		})
+	}
+}
+
+func TestPrivateModeDoesNotOutlastItsRollback(t *testing.T) {
+	t.Parallel()
+	s := newSandbox(t)
+	s.sh(0, "chown $EVE srv; echo old >srv/f")
+	failures, undo := s.apply("first", []*wire.Step{s.step("files", "/srv/f", `{"content": "a", "mode": "600"}`)})
+	s.must(errors.Join(failures...))
+	undo(true)
+
+	s.apply("second", []*wire.Step{s.step("files", "/srv/f", `{"content": "b"}`)})
+	if got := s.sh(eve, "cat srv/f"); got != "b" {
+		t.Errorf("eve reads %q, want b", got)
+	}
+}
+
 func TestRootsNewDirectoryInheritsNothingFromAUser(t *testing.T) {
 	t.Parallel()
 	s := newSandbox(t)
@@ -449,6 +498,34 @@ func TestUserCannotBlockTheRemovalOfKeysFromOtherAccounts(t *testing.T) {
 			}
 
 			r.expectMissing("later")
+			if got := s.sh(0, "cat root/.ssh/authorized_keys"); got != c.want {
+				t.Errorf("root's keys are %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+func TestRollbackRestoresKeysOnlyIfTheyMayHaveDoneTheDamage(t *testing.T) {
+	t.Parallel()
+	const application = `name: keys
+files: [{name: f, content: a, path: /srv/f, risky: {timeout: 5, check: [/bin/false]}}]
+resources:
+- {collection: sshkeys, name: root, attributes: {user: root, ensure: absent, keys: [%[1]s]}%[2]s}
+- {collection: sshkeys, name: eve, attributes: {user: eve, ensure: absent, keys: [%[1]s]}}`
+	for name, c := range map[string]struct{ attack, mark, want string }{
+		"a user fails a step": {"ln -s other .ssh", "", ""},
+		"the keys are risky":  {"ln -s other .ssh", ", risky: {timeout: 5}", publicKey},
+		"the check fails":     {"true", "", publicKey},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSandbox(t)
+			s.sh(0, "install -d -o $EVE home/eve; mkdir -p root/.ssh; echo "+publicKey+" >root/.ssh/authorized_keys")
+			s.sh(eve, "cd home/eve; "+c.attack)
+			r := newTrial(t, fmt.Sprintf(application, publicKey, c.mark))
+			r.root = s.root
+			r.run("apply", 4, "put back")
+			r.expectMissing("srv/f")
 			if got := s.sh(0, "cat root/.ssh/authorized_keys"); got != c.want {
 				t.Errorf("root's keys are %q, want %q", got, c.want)
 			}

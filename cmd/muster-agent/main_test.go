@@ -27,7 +27,8 @@ const runAsAgent = "MUSTER_TEST_AS_AGENT"
 func TestMain(m *testing.M) {
 	// Plugins and commands run below a copy of the agent.
 	isSupervisor := slices.Contains(os.Args, plugin.SupervisorCommand) || slices.Contains(os.Args, once.SupervisorCommand)
-	if os.Getenv(runAsAgent) != "" || isSupervisor {
+	isGuard := len(os.Args) > 1 && os.Args[1] == "guard"
+	if os.Getenv(runAsAgent) != "" || isSupervisor || isGuard {
 		os.Exit(command(context.Background(), os.Args[1:], os.Stdout, os.Stderr))
 	}
 

@@ -24,7 +24,12 @@ applications:
 
 	plan := "plan " + r.dir + "/site"
 	r.expectMuster(0, 0, plan, "hunter2", "hunter3")
-	if out := r.expectMuster(0, 0, plan+" --no-secrets", "/root/notes"); strings.Contains(out, "hunter") {
+	out := r.expectMuster(0, 0, plan+" --no-secrets", "/root/notes", "this plan reads no files on hosts")
+	if strings.Contains(out, "hunter") {
 		t.Errorf("the plan shows the host's files:\n%s", out)
+	}
+
+	if strings.Contains(out, "permission") {
+		t.Errorf("the plan tells an administrator that a permission is missing:\n%s", out)
 	}
 }

@@ -171,4 +171,16 @@ platforms:
 	} {
 		expectContact(false, plan, strings.Replace(withMachine, old, edited, 1))
 	}
+
+	// With other drivers, the image is a URL. A stored template must not let the branch choose it.
+	for image, isChecked := range map[string]bool{
+		"ami-0123456789abcdef${other}":             true,
+		"ami-0123456789abcdef${_host.name?length}": false,
+		"${_host.description}":                     false,
+	} {
+		templated := strings.Replace(stored, "ami-0123456789abcdef0", `"`+image+`"`, 1)
+		expectContact(false, "apply --yes", templated)
+		expectContact(isChecked, plan, templated+
+			"hosts: {E/new: {machine: true, distribution: os, platform: aws, description: ami-0123456789abcdef0}}")
+	}
 }
