@@ -477,6 +477,10 @@ func (m *Machine) Chmod(name string, perm uint32) error {
 			return err
 		}
 
+		if err := m.noteChange(dir, name, fd, func(a *access) { a.Perm = perm }); err != nil {
+			return err
+		}
+
 		return chmod(fd, perm)
 	})
 }
@@ -489,6 +493,19 @@ func chmod(fd int, perm uint32) error { return unix.Chmod("/proc/self/fd/"+strco
 func (m *Machine) Chown(name string, uid, gid int) error {
 	return m.withPathFD(OpChown, name, func(dir directory, fd int, st *unix.Stat_t) error {
 		if err := dir.checkAttributeChange(name, fd, st, Attr{UID: uid, GID: gid}); err != nil {
+			return err
+		}
+
+		err := m.noteChange(dir, name, fd, func(a *access) {
+			if uid >= 0 {
+				a.UID = uint32(uid)
+			}
+
+			if gid >= 0 {
+				a.GID = uint32(gid)
+			}
+		})
+		if err != nil {
 			return err
 		}
 

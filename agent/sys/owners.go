@@ -2,6 +2,7 @@ package sys
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -24,11 +25,33 @@ import (
 // ownersDir is the directory of the notes, below Options.State.
 const ownersDir = "owners"
 
-// ownerNote has the attributes that a file passes on if it is replaced or deleted.
-type ownerNote struct {
+// access is the owner, group and mode of a file.
+type access struct {
 	UID  uint32 `json:"uid"`
 	GID  uint32 `json:"gid"`
 	Perm uint32 `json:"perm"`
+}
+
+// intersect returns a without the access that other denies. If the owners or the groups differ, root takes their place.
+func (a access) intersect(other access) access {
+	if a.UID != other.UID {
+		a.UID = 0
+	}
+
+	if a.GID != other.GID {
+		a.GID = 0
+	}
+
+	a.Perm &^= 0o077 &^ other.Perm
+	return a
+}
+
+// ownerNote has the attributes that a file passes on if it is replaced or deleted.
+type ownerNote struct {
+	access
+	// Narrowed takes precedence if the agent has changed the attributes since. It lacks the access that the change has
+	// removed. It also lacks any that the change has added, which must not outlast a rollback.
+	Narrowed *access `json:"narrowed,omitempty"`
 	// Handle identifies the file that the agent wrote or took over. It is nil if the file system has no handles.
 	Handle []byte `json:"handle"`
 }
@@ -38,8 +61,22 @@ func (n *ownerNote) isSameFile(other *ownerNote) bool {
 	return n.Handle != nil && bytes.Equal(n.Handle, other.Handle)
 }
 
-func (n *ownerNote) hasSameAttributes(other *ownerNote) bool {
-	return n.UID == other.UID && n.GID == other.GID && n.Perm == other.Perm
+// inherited returns the attributes that the file passes on.
+func (n *ownerNote) inherited() access { return *cmp.Or(n.Narrowed, &n.access) }
+
+// narrowTo notes that the agent assigns the attributes a to the noted file.
+func (n *ownerNote) narrowTo(a access) {
+	n.Narrowed = nil
+	if narrowed := n.intersect(a); narrowed != n.access {
+		n.Narrowed = &narrowed
+	}
+}
+
+// isBinding reports whether a note, which may be nil, overrules a file that has replaced the noted one in dir. A user
+// gains nothing by replacing their own file.
+func (n *ownerNote) isBinding(dir directory) bool {
+	hasOneWriter := !isTrusted(dir.uid) && dir.shared.top == "" && !dir.hasOtherWriters()
+	return n != nil && (!hasOneWriter || n.inherited().UID != dir.uid)
 }
 
 // describeOwnerAt is like describeOwner, for the entry base of the open directory dir. The entry may be missing.
@@ -61,7 +98,7 @@ func describeOwner(fd int) (*ownerNote, error) {
 	}
 
 	// An inode number would not do, because the next file gets the number of a deleted one.
-	note := &ownerNote{UID: st.Uid, GID: st.Gid, Perm: st.Mode & 0o7777}
+	note := &ownerNote{access: access{UID: st.Uid, GID: st.Gid, Perm: st.Mode & 0o7777}}
 	if handle, _, err := unix.NameToHandleAt(fd, "", unix.AT_EMPTY_PATH); err == nil {
 		note.Handle = handle.Bytes()
 	}
@@ -72,18 +109,19 @@ func describeOwner(fd int) (*ownerNote, error) {
 // UpdateFile is like WriteFile, for a file that may inherit attributes. choose returns the attributes of the new
 // version. It receives the owner, group and mode to inherit, or nil for a new file.
 //
-// Calls for one name must not overlap. A rollback uses WriteFile instead, because it may bring back a planted file.
+// Calls for one name must not overlap. A rollback uses RestoreFile instead, because it may bring back a planted file.
 func (m *Machine) UpdateFile(name string, content []byte, choose func(previous *Info) (Attr, error)) error {
 	return m.inDir(path.Dir(name), func(dir directory) error {
 		w := m.newWriter(dir, name)
-		note, err := w.findPrevious()
+		note, err := w.findPrevious(dir)
 		if err != nil {
 			return fmt.Errorf("find the owner of %s: %w", name, err)
 		}
 
 		var previous *Info
 		if note != nil {
-			previous = &Info{UID: note.UID, GID: note.GID, Perm: note.Perm}
+			inherited := note.inherited()
+			previous = &Info{UID: inherited.UID, GID: inherited.GID, Perm: inherited.Perm}
 		}
 
 		attr, err := choose(previous)
@@ -93,6 +131,30 @@ func (m *Machine) UpdateFile(name string, content []byte, choose func(previous *
 
 		w.beforeRename = func(fd int) error { return m.noteOwner(dir, name, fd, note) }
 		return w.writeOrDiscard(content, attr)
+	})
+}
+
+// RestoreFile is like WriteFile, for an earlier version of a file. If that undoes the agent's last change of the
+// attributes, later versions no longer inherit that change.
+func (m *Machine) RestoreFile(name string, content []byte, a Attr) error {
+	return m.inDir(path.Dir(name), func(dir directory) error {
+		// The file must be restored even if its note is unreadable. The next UpdateFile reports that.
+		noted, _ := m.readOwner(name)
+		current, _ := describeOwnerAt(dir.fd, path.Base(name))
+		if err := m.newWriter(dir, name).writeOrDiscard(content, a); err != nil {
+			return err
+		}
+
+		if noted == nil || noted.Narrowed == nil || current == nil || !noted.isSameFile(current) {
+			return nil
+		}
+
+		if noted.access != (access{UID: uint32(a.UID), GID: uint32(a.GID), Perm: a.Perm}) {
+			return nil
+		}
+
+		noted.Narrowed = nil
+		return m.storeOwner(name, noted)
 	})
 }
 
@@ -118,11 +180,13 @@ func (m *Machine) RememberOwner(ctx context.Context, name string) error {
 			return err
 		}
 
-		if noted != nil && (!noted.isSameFile(current) || noted.hasSameAttributes(current)) {
+		isReplaced := noted.isBinding(dir) && !noted.isSameFile(current)
+		isUnchanged := noted != nil && noted.Narrowed == nil && noted.access == current.access
+		if isReplaced || isUnchanged {
 			return nil
 		}
 
-		return m.storeOwner(dir, name, current)
+		return m.storeOwner(name, current)
 	})
 	if UnlessMissing(err) != nil {
 		return fmt.Errorf("note the owner of %s: %w", name, err)
@@ -131,11 +195,50 @@ func (m *Machine) RememberOwner(ctx context.Context, name string) error {
 	return nil
 }
 
+// noteChange updates the note of the open file fd, which is name in dir, before the agent changes its attributes in
+// place. It does nothing for a file without a note.
+func (m *Machine) noteChange(dir directory, name string, fd int, change func(*access)) error {
+	if !dir.isPlantable() {
+		return nil
+	}
+
+	noted, err := m.readOwner(name)
+	if noted == nil {
+		return err
+	}
+
+	current, err := describeOwner(fd)
+	if current == nil {
+		return err
+	}
+
+	if !noted.isBinding(dir) {
+		noted = current
+	}
+
+	changed := current.access
+	change(&changed)
+
+	// The file may be planted, so nothing that happens to it may bring back access.
+	if !noted.isSameFile(current) {
+		changed = noted.inherited()
+		change(&changed)
+		changed = changed.intersect(noted.inherited())
+	}
+
+	noted.narrowTo(changed)
+	return m.storeOwner(name, noted)
+}
+
 // findPrevious returns the attributes to inherit, or nil. It sets w.isReplaced if they are not the existing file's.
-func (w *writer) findPrevious() (*ownerNote, error) {
+func (w *writer) findPrevious(dir directory) (*ownerNote, error) {
 	noted, err := w.m.readOwner(w.name)
 	if err != nil {
 		return nil, err
+	}
+
+	if !noted.isBinding(dir) {
+		noted = nil
 	}
 
 	w.isReplaced = noted != nil
@@ -189,21 +292,17 @@ func (m *Machine) noteOwner(dir directory, name string, fd int, previous *ownerN
 		return err
 	}
 
-	// What this change declares must not outlast its rollback.
 	if previous != nil {
-		note = &ownerNote{UID: previous.UID, GID: previous.GID, Perm: previous.Perm, Handle: note.Handle}
+		written := note.access
+		note.access = previous.inherited()
+		note.narrowTo(written)
 	}
 
-	return m.storeOwner(dir, name, note)
+	return m.storeOwner(name, note)
 }
 
-// storeOwner replaces the note of the file name in dir, or deletes it if the file needs none.
-func (m *Machine) storeOwner(dir directory, name string, note *ownerNote) error {
-	// A user gains nothing by replacing their own file.
-	if note.UID == dir.uid && dir.shared.top == "" && !dir.hasOtherWriters() {
-		return m.ForgetOwner(name)
-	}
-
+// storeOwner replaces the note of the file name.
+func (m *Machine) storeOwner(name string, note *ownerNote) error {
 	data, err := json.Marshal(note)
 	if err != nil {
 		return err

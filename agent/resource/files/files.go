@@ -28,7 +28,7 @@ type System interface {
 	Readlink(name string) (string, sys.Info, error)
 	Symlink(target, name string, a sys.Attr) error
 	Digest(ctx context.Context, name string) (string, error)
-	WriteFile(name string, content []byte, a sys.Attr) error
+	RestoreFile(name string, content []byte, a sys.Attr) error
 	UpdateFile(name string, content []byte, choose func(previous *sys.Info) (sys.Attr, error)) error
 	RememberOwner(ctx context.Context, name string) error
 	ForgetOwner(name string) error
@@ -393,7 +393,7 @@ func (c *Type) updateExisting(ctx context.Context, id string, w wanted, info sys
 		return c.replace(id, w)
 	}
 
-	// The note comes first, because what this change declares must not outlast its rollback.
+	// The note comes first, because access that this change adds must not outlast its rollback.
 	if err := c.sys.RememberOwner(ctx, id); err != nil {
 		return err
 	}

@@ -323,7 +323,7 @@ func (r *restoration) write(v version, content []byte) error {
 		return r.sys.Symlink(string(v.Link), r.id, v.Attr)
 	}
 
-	return r.sys.WriteFile(r.id, content, v.Attr)
+	return r.sys.RestoreFile(r.id, content, v.Attr)
 }
 
 // planPackageFile plans the release of a file that belongs to the package f.Package. If the change removes the package,

@@ -28,6 +28,7 @@ import (
 type System interface {
 	files.System
 	pkgmgr.Locks
+	WriteFile(name string, content []byte, a sys.Attr) error
 }
 
 // Options configures New.
