@@ -3,7 +3,9 @@ package provision
 import (
 	"bytes"
 	"encoding/json"
+	"slices"
 
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -12,7 +14,7 @@ import (
 // UsesStoredSettings reports whether the dry run tx leaves the platform and the distribution of a host's machine as
 // they are stored, with all their effective settings. Any setting can be an address or a credential, or become part of
 // one through a template, such as the URL of an image.
-func (DriverQueries) UsesStoredSettings(tx *state.Tx, orgID, hostID string) bool {
+func (d DriverQueries) UsesStoredSettings(tx *state.Tx, orgID, hostID string) bool {
 	host, ok := state.Get[model.HostRow](tx, hostID)
 	onPlatform, platform, err := lookup.PlatformOf(tx, orgID, hostID)
 	if !ok || err != nil {
@@ -20,8 +22,8 @@ func (DriverQueries) UsesStoredSettings(tx *state.Tx, orgID, hostID string) bool
 	}
 
 	storedPlatform, _ := state.Get[model.PlatformRow](tx.Before(), platform.ID)
-	if !isSameJSON(platform, storedPlatform) ||
-		!hasStoredSettings(tx, host, lookup.OwnerOf(onPlatform), lookup.OwnerOf(platform)) {
+	ofPlatform, ok := unchangedSettings(tx, host, lookup.OwnerOf(onPlatform), lookup.OwnerOf(platform))
+	if !ok || !isSameJSON(platform, storedPlatform) {
 		return false
 	}
 
@@ -31,13 +33,55 @@ func (DriverQueries) UsesStoredSettings(tx *state.Tx, orgID, hostID string) bool
 	}
 
 	storedDistribution, _ := state.Get[model.DistributionRow](tx.Before(), distribution.ID)
-	return isSameJSON(distribution, storedDistribution) &&
-		hasStoredSettings(tx, host, lookup.OwnerOf(onDistribution), lookup.OwnerOf(distribution))
+	ofDistribution, ok := unchangedSettings(tx, host, lookup.OwnerOf(onDistribution), lookup.OwnerOf(distribution))
+	return ok && isSameJSON(distribution, storedDistribution) &&
+		d.rendersStoredValues(tx, host, ofPlatform, ofDistribution)
 }
 
-// hasStoredSettings reports whether the effective settings at a host's attachment to a platform or distribution are the
-// same before and after tx.
-func hasStoredSettings(tx *state.Tx, host *model.HostRow, attachment, attached model.Owner) bool {
+// rendersStoredValues reports whether each setting of the distribution, as the driver would receive it, follows from
+// the stored state alone. It compares the results, so it doesn't have to know what a template can read.
+func (d DriverQueries) rendersStoredValues(
+	tx *state.Tx, host *model.HostRow, ofPlatform, ofDistribution map[string]json.RawMessage,
+) bool {
+	boot, err := d.Boot(tx, host.OrgID, host.ID)
+	if err != nil {
+		return false
+	}
+
+	planned, err := distributionSettings(tx, host, boot)
+	if err != nil {
+		return model.CodeOf(err) == model.Invalid // Check reports that before it contacts anything
+	}
+
+	var earlier map[string]json.RawMessage
+	if storedHost, ok := state.Get[model.HostRow](tx.Before(), host.ID); ok {
+		earlier, _ = distributionSettings(tx.Before(), storedHost, boot) // after an error, no value matches
+	}
+
+	for key, value := range planned {
+		// The kernel arguments have URLs that are new for each machine, but only a machine that boots follows them.
+		spellings := model.Spellings(key)
+		if spellings[0] == model.FlavorArgs || isSameJSON(value, earlier[key]) || isSameJSON(value, ofPlatform[key]) {
+			continue
+		}
+
+		isStored := slices.ContainsFunc(spellings, func(name string) bool {
+			return isSameJSON(value, ofDistribution[name]) ||
+				isSameJSON(value, plan.RenderWithoutHost(tx, host.OrgID, ofDistribution, name))
+		})
+		if !isStored {
+			return false
+		}
+	}
+
+	return true
+}
+
+// unchangedSettings returns the stored effective settings at a host's attachment to a platform or distribution, and
+// reports whether they are the same after tx.
+func unchangedSettings(
+	tx *state.Tx, host *model.HostRow, attachment, attached model.Owner,
+) (map[string]json.RawMessage, bool) {
 	// A new attachment is compared with what it would have inherited.
 	owners := []model.Owner{attachment}
 	if lookup.CheckOwnerExists(tx.Before(), attachment) != nil {
@@ -49,11 +93,11 @@ func hasStoredSettings(tx *state.Tx, host *model.HostRow, attachment, attached m
 
 	stored := map[string]json.RawMessage{}
 	if _, err := resolveInto(stored, tx.Before(), owners); err != nil {
-		return false
+		return nil, false
 	}
 
 	planned, err := settings(tx, attachment)
-	return err == nil && isSameJSON(planned, stored)
+	return stored, err == nil && isSameJSON(planned, stored)
 }
 
 func isSameJSON(a, b any) bool { return bytes.Equal(model.ToJSON(a), model.ToJSON(b)) }

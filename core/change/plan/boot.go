@@ -506,6 +506,30 @@ func DistributionSettings(r state.Reader, host *model.HostRow, boot Boot) (map[s
 	})
 }
 
+// RenderWithoutHost renders the template in settings[key] with only these settings, and nothing that describes a host
+// or its machine. It returns nil if the template fails.
+func RenderWithoutHost(r state.Reader, orgID string, settings map[string]json.RawMessage, key string) json.RawMessage {
+	vars := defaultHardware()
+	maps.Copy(vars, settings)
+	data, err := dataOf(resolve.HostAttributes{}, vars)
+	if err != nil {
+		return nil
+	}
+
+	budget := newBudget(r, orgID)
+	p := parse(budget, key, textOf(vars[key]), freemarker.Options{Limits: freemarker.Limits{Output: maxRenderedSetting}})
+	if p.err != nil {
+		return nil
+	}
+
+	text, _, err := p.template.RenderWithUses(budget, data)
+	if err != nil {
+		return nil
+	}
+
+	return model.ToJSON(text)
+}
+
 // DownloadsAgent reports whether a file of a distribution names the script that installs the agent from a node.
 func DownloadsAgent(r state.Reader, d *model.DistributionRow) bool {
 	return slices.ContainsFunc(*d.FileList(), func(f model.File) bool {
