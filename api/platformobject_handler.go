@@ -107,12 +107,24 @@ func testPlatform(c *call) error {
 		return nil
 	}
 
+	if c.isDryRun || c.gates.isReview {
+		c.addWarnings([]string{"the platform was not tested, because a dry run sends no credentials to a new address"})
+		return nil
+	}
+
 	doc, err := model.Decode[model.Platform](c.body)
 	if err != nil {
 		return err
 	}
 
 	return askPlatform(c, func(ctx context.Context, view *state.View, at scope) error {
+		// The test sends the organization's credentials, and only the write checks who may choose their destination.
+		err := tryWrite(c, view, func(*state.Tx, scope) error { return nil })
+		c.releaseCPUSlot()
+		if err != nil {
+			return err
+		}
+
 		return c.srv.cfg.Platforms.Test(ctx, view, at.org.ID, doc, c.caller.isAdmin(), at.manages)
 	})
 }
