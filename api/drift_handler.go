@@ -115,12 +115,14 @@ func auditFileRead(c *call, at scope, path string) error {
 	return c.auditSecretRead(object + path)
 }
 
+const noHostFilesReason = "this plan reads no files on hosts, because they may hold secrets"
+
 // addMachineDiffs makes the diffs of a plan start from the files on the machines, where those are not what Muster last
 // wrote. tried is the transaction of the dry run. If a file is not read, its task says why.
 func addMachineDiffs(c *call, r state.Reader, tried *state.Tx, at scope, p *model.Plan) {
 	refusal := "reading it requires the shell permission"
 	if c.flag(spec.ParamNoHostFiles, false) {
-		refusal = "this plan reads no files on hosts, because they may hold secrets"
+		refusal = noHostFilesReason
 	}
 
 	readsLeft := maxDryRunReads

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/resolve"
@@ -51,8 +52,9 @@ func addPredictions(c *call, r state.Reader, at scope, p *model.Plan) {
 
 		_, mayReadFiles := diffScope(c, r, at, *host)
 		inquiry := orchestrate.NewInquiry(r, host, orchestrate.Insight{
-			Files:   mayReadFiles && hasRecentLogin,
-			Secrets: c.sees(r, at).Secrets(resolve.HostSecrets(r, host.ID)),
+			Files:         mayReadFiles && hasRecentLogin,
+			Secrets:       c.sees(r, at).Secrets(resolve.HostSecrets(r, host.ID)),
+			NoFilesReason: noFilesReason(c, mayReadFiles),
 		})
 		if inquiry == nil {
 			continue
@@ -81,6 +83,18 @@ func addPredictions(c *call, r state.Reader, at scope, p *model.Plan) {
 
 	wg.Wait()
 	p.Asked = int(asked.Load())
+}
+
+// noFilesReason explains why a plan doesn't compare an entry, such as a line, with the file on a machine.
+func noFilesReason(c *call, mayReadFiles bool) string {
+	switch {
+	case c.flag(spec.ParamNoHostFiles, false):
+		return noHostFilesReason
+	case mayReadFiles:
+		return "comparing it with the machine requires a recent login"
+	}
+
+	return "comparing it with the machine requires the shell permission"
 }
 
 // predict asks a host's agent what the tasks of an inquiry would do, and records its predictions. start is when the

@@ -70,6 +70,8 @@ type Prediction struct {
 type Insight struct {
 	Files   bool // the contents of any file
 	Secrets bool // the secrets that the host has received
+	// NoFilesReason says why Files is false.
+	NoFilesReason string
 }
 
 // Inquiry is what a dry run asks the agent of one host.
@@ -240,7 +242,7 @@ func (q *Inquiry) completeApply(i int, digest string) {
 	case shown.Effect == model.EffectNotRun:
 	case q.isUncompared(task) && !task.Secret:
 		shown.Effect = model.EffectUnknown
-		shown.Detail = "comparing it with the machine requires the shell permission"
+		shown.Detail = q.insight.NoFilesReason
 	case task.Type == model.TypeFiles && digest != "":
 		q.compareContent(task, shown, digest)
 	case shown.Effect != model.EffectUnchanged:
