@@ -402,9 +402,11 @@ func (h *Hub) disconnectDeleted(users ...string) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	for _, user := range users {
-		if id, ok := bus.ParseUser(user); ok && id.Role != bus.RoleOrchestrator && h.cfg.Auth.Deleted(ctx, id) {
-			h.Disconnect(user)
-		}
+		h.cfg.Guard.Visit("find deleted agent", user, func() {
+			if id, ok := bus.ParseUser(user); ok && id.Role != bus.RoleOrchestrator && h.cfg.Auth.Deleted(ctx, id) {
+				h.Disconnect(user)
+			}
+		})
 	}
 }
 

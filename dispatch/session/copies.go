@@ -39,7 +39,7 @@ func (r *Relay) serve(ctx context.Context, ln net.Listener) {
 		wg.Go(func() {
 			defer conn.Close()
 			defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-			if err := r.send(conn); err != nil {
+			if err := r.guard().Try(func() error { return r.send(conn) }); err != nil {
 				r.cfg.Log.Debug("a recording was not sent to another node", "error", err)
 			}
 		})

@@ -103,7 +103,9 @@ func (s *Switch) Open(ctx context.Context, agent *model.Agent, req wire.StreamRe
 
 	go func() {
 		defer release()
-		s.supervise(conn, agent.ID)
+		if !s.cfg.Guard.Run(func() { s.supervise(conn, agent.ID) }) {
+			conn.Abort(panics.ErrRecovered)
+		}
 	}()
 
 	return conn, nil
