@@ -24,7 +24,7 @@ func check(t *testing.T, err error) {
 func startSite(t *testing.T) (s *site.Site, file string) {
 	ctx := t.Context()
 	root := t.TempDir()
-	s, err := site.Start(ctx, site.Config{Bin: testenv.Programs(t), Dir: t.TempDir(), Nodes: 1})
+	s, err := site.StartChecked(t, site.Config{Bin: testenv.Programs(t), Dir: t.TempDir(), Nodes: 1})
 	check(t, err)
 	t.Cleanup(func() { check(t, s.Stop()) })
 	c, err := s.Client(0)

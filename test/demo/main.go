@@ -137,7 +137,7 @@ func (d *demo) stop() error {
 		return nil
 	}
 
-	return d.site.Stop()
+	return errors.Join(d.site.Stop(), d.site.FindPanics())
 }
 
 // handOver prepares the installation for the user. It restarts the node that was killed, leaves some drift to resolve,

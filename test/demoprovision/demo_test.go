@@ -55,6 +55,7 @@ func newRigOf(t *testing.T, h *hypervisor.Hypervisor, cfg site.Config) *rig {
 		}
 
 		_ = r.site.Stop()
+		r.must(r.site.FindPanics())
 	})
 
 	r.sh("muster org create acme; muster env create Dev")

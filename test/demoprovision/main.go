@@ -109,7 +109,7 @@ func run(ctx context.Context, repository, driver string, out io.Writer) (err err
 		return err
 	}
 
-	defer func() { err = errors.Join(err, l.site.Stop()) }()
+	defer func() { err = errors.Join(err, l.site.Stop(), l.site.FindPanics()) }()
 
 	fmt.Fprintln(out, "Writing a Debian image with the agent (the first run builds it, which takes about a minute)")
 	if err := (hypervisor.Image{Repository: repository}).Write(ctx, filepath.Join(h.Pool, "debian.img")); err != nil {

@@ -24,6 +24,7 @@ import (
 	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/lab/guest"
 	"github.com/muster-hq/muster/test/lab/sandbox"
+	"github.com/muster-hq/muster/test/site"
 )
 
 const (
@@ -75,9 +76,12 @@ ln -s ` + sandbox.Image(t, repository, "1.0.0") + ` image.tar`)
 	}
 
 	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+
+		log, _ := r.try(ctx, "deploy/compose/compose logs") // the test may have removed the containers
+		site.CheckPanics(t, log)
 		if t.Failed() {
-			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-			defer cancel()
 			out, _ := r.try(ctx, "deploy/compose/compose ps -a; deploy/compose/compose logs --tail 40")
 			t.Logf("== the containers\n%s", out)
 		}

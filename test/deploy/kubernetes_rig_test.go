@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/lab/sandbox"
+	"github.com/muster-hq/muster/test/site"
 )
 
 const (
@@ -73,6 +74,7 @@ func kubeStart(t *testing.T) *kube {
 
 	k.sh(script + " volumes")
 	t.Cleanup(k.logFailure)
+	t.Cleanup(k.checkPanics)
 	k.until("kubectl wait --for=condition=Ready node/node")
 	return k
 }
@@ -156,6 +158,12 @@ func (k *kube) serviceIP(name string) string {
 // pods returns a field of all pods.
 func (k *kube) pods(field string) []string {
 	return strings.Fields(k.sh("kubectl -n muster get pods -o 'jsonpath={.items[*]." + field + "}'"))
+}
+
+// checkPanics reads the logs of the pods that still exist.
+func (k *kube) checkPanics() {
+	log, _ := k.try(`for pod in $(kubectl -n muster get pods -o name); do kubectl -n muster logs $pod || true; done`)
+	site.CheckPanics(k.t, log)
 }
 
 func (k *kube) logFailure() {

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/internal/panics"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
 )
@@ -69,7 +70,8 @@ func newRunner(t *testing.T, repository, dir string, m machine) *runner {
 	return r
 }
 
-// run runs the steps of a page, and checks that they have printed its error messages.
+// run runs the steps of a page, and checks that they have printed its error messages, and that no node has
+// recovered from a panic.
 func (r *runner) run(p page) {
 	for _, name := range p.conda {
 		r.runScript(0, "PATH='"+testenv.Conda(r.t, name)+"':$PATH", nil)
@@ -90,6 +92,7 @@ func (r *runner) run(p page) {
 		}
 	}
 
+	r.runScript(0, "fails grep '"+panics.LogMessage+"' <(server_logs)", nil)
 	for _, m := range p.messages {
 		if m.skipReason != "" {
 			r.t.Logf("%s:%d: NOT CHECKED because %s", r.name, m.line, m.skipReason)

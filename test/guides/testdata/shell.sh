@@ -36,7 +36,7 @@ prints() {
 start_dev() {
 	local log=$TEST_DIR/server.log
 	: >"$log"
-	command muster dev --http "$TEST_ADDRESS" "$@" >>"$log" 2>"$TEST_DIR/server.err" &
+	command muster dev --http "$TEST_ADDRESS" "$@" >>"$log" 2>>"$TEST_DIR/server.err" &
 	until grep -q Ctrl-C "$log"; do
 		kill -0 $! || { cat "$log" "$TEST_DIR/server.err"; return 1; }
 		sleep 0.1
@@ -199,6 +199,15 @@ END
 	muster org create acme >/dev/null
 	muster env create Prod >/dev/null
 }
+
+# server_logs prints the logs of muster dev, and of the nodes on the guests that still respond.
+server_logs() {
+	local guest
+	cat "$TEST_DIR/server.err" || true
+	for guest in "$TEST_DIR"/guests/n[0-9]; do
+		timeout 10 "$guest" journalctl --unit muster --output cat </dev/null || true
+	done
+} 2>/dev/null
 
 # lead_with NODE waits for a healthy cluster, and makes the node its leader so that the status is the same in every run.
 lead_with() {
