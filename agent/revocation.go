@@ -12,9 +12,12 @@ import (
 
 // A failed step normally ends its order. But a local user can make a step fail at will, for example by replacing ~/.ssh
 // with a link, and would then keep their access to other accounts. After such a failure, the steps that may revoke
-// access still run.
+// access still run, and a rollback leaves the keys and sudo rules as they are.
 
-const sshKeysType = "sshkeys"
+const (
+	sshKeysType = "sshkeys"
+	sudoersType = "sudoers"
+)
 
 // isSkipped reports whether an earlier failure keeps step num from running.
 func (ex *execution) isSkipped(num int) bool {
@@ -29,7 +32,7 @@ func (ex *execution) isSkipped(num int) bool {
 // edit can drop some, and removing old ones without adding their successors would lock people out.
 func (s step) mayRevokeAccess() bool {
 	switch s.Type {
-	case sshKeysType, "sudoers":
+	case sshKeysType, sudoersType:
 		return true
 	case "users":
 		var want struct{ Ensure string }
@@ -37,6 +40,20 @@ func (s step) mayRevokeAccess() bool {
 	}
 
 	return false
+}
+
+// keptSteps returns the steps that stay if a failed step or service causes a rollback. The agent needs neither keys nor
+// sudo rules to reach the server. A removed user must return, because the restored services may run as that user.
+func (ex *execution) keptSteps() (kept []int) {
+	for _, r := range ex.results[:min(len(ex.results), len(ex.steps))] {
+		s := ex.steps[r.Step]
+		isAccess := s.Type == sshKeysType || s.Type == sudoersType
+		if isAccess && r.Status == wire.StatusOK && !s.isRisky() && !s.awaitsSuccessor() {
+			kept = append(kept, r.Step)
+		}
+	}
+
+	return kept
 }
 
 // mayBeSabotage reports whether a local user may have caused the failure of a step.

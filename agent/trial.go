@@ -158,7 +158,11 @@ func (ex *execution) failure() risky.Rejection {
 		case r.Status == wire.StatusError && ex.canWaitForRetry(r.Step):
 			return risky.Rejection{}
 		default:
-			return risky.Rejection{Reason: fmt.Sprintf("task %d failed\n%s", r.Step, r.Error), FailedStep: new(r.Step)}
+			return risky.Rejection{
+				Reason:     fmt.Sprintf("task %d failed\n%s", r.Step, r.Error),
+				FailedStep: new(r.Step),
+				Kept:       ex.keptSteps(),
+			}
 		}
 	}
 
@@ -184,18 +188,23 @@ func (ex *execution) canWaitForRetry(num int) bool {
 	})
 }
 
-// endWatches updates the expectations of an order that ran as a trial, unless it was reverted.
+// endWatches updates the expectations of an order that ran as a trial, except for the steps that were reverted.
 func (ex *execution) endWatches(ctx context.Context) error {
-	if ex.trial == nil || ex.isUndone() {
+	if ex.trial == nil {
 		return nil
 	}
 
 	for i, s := range ex.steps {
-		if s.awaitsSuccessor() {
+		status := ex.results[i].Status
+		switch {
+		case slices.Contains(ex.trial.Kept, i):
+			// The step is reported as failed, so that a retry repeats it. But correcting drift must not undo it.
+			status = wire.StatusOK
+		case s.awaitsSuccessor(), ex.isUndone():
 			continue
 		}
 
-		if err := ex.a.updateWatch(ctx, s, ex.results[i].Status); err != nil {
+		if err := ex.a.updateWatch(ctx, s, status); err != nil {
 			return err
 		}
 	}

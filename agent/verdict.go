@@ -215,7 +215,7 @@ func (ex *execution) decide(ctx context.Context, v verdict, reach func(context.C
 }
 
 func (ex *execution) rejectionOf(v verdict) risky.Rejection {
-	rejection := risky.Rejection{Reason: summarize(v.problems) + ex.quote(v), Step: v.culprit}
+	rejection := risky.Rejection{Reason: summarize(v.problems) + ex.quote(v), Step: v.culprit, Kept: ex.keptSteps()}
 
 	// A socket can't start while its service runs, and its name is sorted after the service's.
 	for _, p := range slices.Backward(v.problems) {

@@ -79,6 +79,8 @@ type Rejection struct {
 	Restart []string `json:"restart,omitempty"`
 	// FailedStep is the step whose failure is the reason, if any.
 	FailedStep *int `json:"failedStep,omitempty"`
+	// Kept lists the steps that are not undone, because that could restore revoked access.
+	Kept []int `json:"kept,omitempty"`
 	// Rebooted is true if the reason is that the machine was restarted.
 	Rebooted bool `json:"rebooted,omitempty"`
 }

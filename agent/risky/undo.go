@@ -337,6 +337,10 @@ func (u *rollback) release(ctx context.Context, e entry, action string) (resourc
 // user, so if the resource does not match its previous desired state afterward, that state is applied too. The error
 // says why the resource is not as it was, with secrets masked.
 func (u *rollback) restore(ctx context.Context, e entry) error {
+	if slices.Contains(u.r.Kept, e.Num) {
+		return errors.New("that could restore revoked access")
+	}
+
 	if e.Migrates && !e.Added {
 		return errors.New("its new image may have changed the data in its volumes")
 	}
