@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -74,5 +75,44 @@ func TestWriteThatComputesUntilItsDeadlineNamesTheLimit(t *testing.T) {
 	a := s.serveDirectly(exchange{"POST", inAcme + "/applications/web/files/site.conf/content", body, 0, ""})
 	if !strings.Contains(a.Body.String(), timeLimit) {
 		t.Errorf("%d %.200s", a.Code, a.Body)
+	}
+}
+
+func TestRequestStopsReadingWhenItsClientLeaves(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	roles := jsonItems(40, `{"type": "role", "name": "r#", "document": {"q": "env:Dev"}}`)
+	s.play([]exchange{{"POST", siteApply, siteDeclaring(roles), 200, ""}})
+	for i := range 40 {
+		s.enrolledHost("acme", "Dev", fmt.Sprint("h", i))
+		s.play([]exchange{{"POST", inAcme + "/applications/", fmt.Sprintf(`{"name": "a%d"}`, i), 201, ""}})
+	}
+
+	// All requests share the index of hosts, so a refresh of it is always completed.
+	s.play([]exchange{{"POST", inAcme + "/roles/?dry_run=true", `{"name": "new", "q": "env:Dev"}`, 200, ""}})
+
+	const leaveAt = 60 // reads, which is more than the authorization needs
+	for _, request := range [][3]string{
+		{"GET", "/revisions/", ""},
+		{"POST", "/roles/", `{"name": "new", "q": "env:Dev"}`},
+		{"POST", "/roles/?dry_run=true", `{"name": "new", "q": "env:Dev"}`},
+		{"POST", "/_compare", siteDeclaring(roles)},
+	} {
+		ctx, leave := context.WithCancel(t.Context())
+		var reads atomic.Int64
+		s.db.Store().OnRead(func(string, string, int) {
+			if reads.Add(1) == leaveAt {
+				leave()
+			}
+		})
+
+		r := httptest.NewRequestWithContext(ctx, request[0], "/api"+inAcme+request[1], strings.NewReader(request[2]))
+		r.SetBasicAuth("admin", adminPassword)
+		r.Header.Set("Content-Type", "application/json")
+		response := httptest.NewRecorder()
+		s.api.Handler().ServeHTTP(response, r)
+		if late := reads.Load() - leaveAt; response.Code < 503 || late > 10 {
+			t.Errorf("%s: %d reads after the client has left: %d %.100s", request[1], late, response.Code, response.Body)
+		}
 	}
 }

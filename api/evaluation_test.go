@@ -112,7 +112,6 @@ func TestWebhookRunFailsIfItsPropertiesAreTooLargeTogether(t *testing.T) {
 		{"PUT", inAcme + "/webhooks/w/_run", "", 400, "256 KiB together"},
 		{"PUT", inAcme + "/webhooks/w", hook(1, "$[0]"), 200, ""},
 		{"PUT", inAcme + "/webhooks/w/_run", "", 200, "xxx"},
-		{"PUT", inAcme + "/webhooks/w", hook(101, "$.a"), 200, ""},
-		{"PUT", inAcme + "/webhooks/w/_run", "", 400, "at most 100"},
+		{"PUT", inAcme + "/webhooks/w", hook(101, "$.a"), 400, "at most 100"},
 	})
 }

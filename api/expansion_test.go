@@ -8,6 +8,7 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -63,14 +64,37 @@ func (s *site) serveDirectly(e exchange) *httptest.ResponseRecorder {
 	return response
 }
 
+// longestPause returns the longest time for which f doesn't read the state. An abandoned request ends at its next read.
+func (s *site) longestPause(f func()) (longest time.Duration) {
+	var mu sync.Mutex
+	last := time.Now()
+	note := func() {
+		mu.Lock()
+		defer mu.Unlock()
+
+		longest = max(longest, time.Since(last))
+		last = time.Now()
+	}
+
+	s.db.Store().OnRead(func(string, string, int) { note() })
+	f()
+	s.db.Store().OnRead(nil)
+	note()
+	return longest
+}
+
 // expectWithinMemory is like play for one exchange, which must not take more than 256 MB.
 func (s *site) expectWithinMemory(method, path, body string, status int, want string) {
 	s.t.Helper()
 	var response *httptest.ResponseRecorder
+	var pause time.Duration
 	start := time.Now()
-	peak := peakMegabytes(func() { response = s.serveDirectly(exchange{method, path, body, status, want}) })
+	peak := peakMegabytes(func() {
+		pause = s.longestPause(func() { response = s.serveDirectly(exchange{method, path, body, status, want}) })
+	})
 
-	s.t.Logf("%s %s: %d MB, %s", method, path, peak, time.Since(start).Round(time.Millisecond))
+	s.t.Logf("%s %s: %d MB, %s, at most %s between reads",
+		method, path, peak, time.Since(start).Round(time.Millisecond), pause.Round(time.Millisecond))
 	if peak > 256 || response.Code != status || !strings.Contains(response.Body.String(), want) {
 		s.t.Fatalf("%d MB for %d %.200s, want at most 256 MB for %d with %q",
 			peak, response.Code, response.Body, status, want)
@@ -198,6 +222,21 @@ func TestSmallRequestsDoNotExpandBeyondTheMemoryLimit(t *testing.T) {
 			s.expectWithinMemory("POST", siteApply, siteDeclaring(applicationWithTree("a", 1, "x"), "x"), 200, "")
 			s.expectWithinMemory("POST", inAcme+"/applications/a/trees/t/content", body, 413, "more than 262144 bytes")
 		},
+		"links in a distribution": func(s *site) {
+			large := `{"key": "large", "value": "` + strings.Repeat("x", 200_000) + `"}`
+			s.play([]exchange{
+				{"POST", inAcme + "/settings/", large, 201, ""},
+				{"POST", inAcme + "/distributions/", `{"name": "os", "files": [{"name": "ks"}]}`, 201, ""},
+				{"POST", web1 + "/distribution/", `{"distribution": "os"}`, 201, ""},
+			})
+
+			for i, owner := range []string{web1, web1 + "/distribution"} {
+				links := jsonItems(400, fmt.Sprintf(`{"key": "k%d_#", "link": "organizations/acme/settings/large"}`, i))
+				s.expectWithinMemory("PUT", owner+"/settings/", `{"newOrUpdatedSettings": [`+links+`]}`, 200, "")
+			}
+
+			s.expectWithinMemory("GET", web1+"/distribution/files/ks", "", 400, "more than 16 MiB")
+		},
 		"empty lines in a dry run": func(s *site) {
 			s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""}})
 			body, _ := form("file", `${""?left_pad(7000000, "\n")}`)
@@ -306,6 +345,77 @@ func TestLargestRequestsStayWithinTheMemoryLimit(t *testing.T) {
 			s.play([]exchange{{"POST", inAcme + "/applications/", `{"name": "a", "parameters": [` + parameter + `]}`, 201, ""}})
 			s.expectWithinMemory("GET", inAcme+"/tree/settings/", "", 413, "more than 64 MiB")
 		},
+		"one schema in the response to a write": func(s *site) {
+			parameter := `{"name": "k", "key": "k", "schema": {"description": "` + strings.Repeat("d", 200_000) + `"}}`
+			apps := jsonItems(350,
+				`{"type": "application", "name": "a#", "document": {"parameters": [{"name": "k", "key": "k"}]}}`)
+			role := `{"name": "r", "q": "*", "settings": [` + jsonItems(350, `{"key": "a#:k", "value": "v"}`) + `]}`
+			s.play([]exchange{
+				{"POST", siteApply, siteDeclaring(apps), 200, ""},
+				{"POST", inAcme + "/roles/", role, 201, ""},
+				{"POST", inAcme + "/applications/", `{"name": "a", "parameters": [` + parameter + `]}`, 201, ""},
+			})
+
+			s.expectWithinMemory("PUT", inAcme+"/roles/r", `{"description": "new"}`, 413, "more than 64 MiB")
+		},
+		"largest objects": func(s *site) {
+			document := `"format": 2, "files": [` + jsonItems(10_000, `{"name": "f#", "path": "/d#/f"}`) + `],
+				"directories": [` + jsonItems(5000, `{"name": "d#", "path": "/d#"}`) + `],
+				"packages": [` + jsonItems(5000, `{"name": "p#"}`) + `],
+				"parameters": [` + jsonItems(2000, `{"name": "k#", "key": "k#", "value": "v"}`) + `]`
+			body := siteDeclaring(`{"type": "application", "name": "a", "document": {` + document + `}}`)
+			s.expectWithinMemory("POST", siteApply, body, 200, "")
+			s.expectWithinMemory("POST", compareInAcme, strings.ReplaceAll(body, "/d", "/e"), 200, "")
+
+			settings := jsonItems(20_000, `{"key": "k#", "value": "v"}`)
+			s.expectWithinMemory("POST", inAcme+"/environments/", `{"name": "E", "settings": [`+settings+`]}`, 413, "maximum")
+		},
+		"generated secrets": func(s *site) {
+			parameters := jsonItems(2000, `{"name": "p#", "key": "p#", "generate": 256}`)
+			body := `{"name": "a", "format": 2, "parameters": [` + parameters + `]}`
+			s.expectWithinMemory("POST", inAcme+"/applications/", body, 413, "262144 bytes")
+
+			// A site may change more at once.
+			body = siteDeclaring(`{"type": "application", "name": "a", "document": ` + body + `}`)
+			s.expectWithinMemory("POST", siteApply, body, 200, "")
+			s.expectWithinMemory("POST", web1+"/applications/", `{"application": "a"}`, 413, "262144")
+		},
+		"one version in many tracks": func(s *site) {
+			s.play([]exchange{{"POST", siteApply, siteWithLongPaths(), 200, ""}})
+			for i := range 16 {
+				s.addTrack(i)
+				s.revisePort(fmt.Sprint(inAcme, "/environments/T", i), "1", "")
+				s.revisePort(inAcme, fmt.Sprint(i), "")
+			}
+
+			s.expectWithinMemory("PUT", inAcme+"/applications/a", `{"description": "new"}`, 200, "")
+			s.expectWithinMemory("POST", web1+"/applications/", `{"application": "web"}`, 201, "")
+		},
+		"a version for each track": func(s *site) {
+			s.play([]exchange{{"POST", siteApply, siteWithLongPaths(), 200, ""}})
+			for i := range 5 {
+				s.addTrack(i)
+				s.expectWithinMemory("PUT", inAcme+"/applications/a", fmt.Sprintf(`{"description": "%d"}`, i), 200, "")
+			}
+
+			s.addTrack(5)
+			s.expectWithinMemory("PUT", inAcme+"/applications/a", `{"description": "5"}`, 403, "more than 128 MiB")
+			s.expectWithinMemory("POST", inAcme+"/environments/T0/_promote", "", 200, "")
+			s.expectWithinMemory("PUT", inAcme+"/applications/a", `{"description": "5"}`, 200, "")
+		},
+		"versions in later revisions": func(s *site) {
+			s.play([]exchange{{"POST", siteApply, siteWithLongPaths(), 200, ""}})
+			s.addTrack(0)
+			first := s.revise("PUT", inAcme+"/applications/a", `{"description": "first"}`)
+			for i := range 16 {
+				s.revise("PUT", inAcme+"/applications/a", fmt.Sprintf(`{"description": "%d"}`, i))
+			}
+
+			s.expectWithinMemory("GET", first+"/diff", "", 200, "first")
+			s.expectWithinMemory("POST", first+"/_revert", "", 409, "was edited again")
+			upTo := strings.TrimPrefix(first, revisions)
+			s.expectWithinMemory("POST", inAcme+"/environments/T0/_promote?to="+upTo, "", 200, "")
+		},
 		"stored documents": func(s *site) {
 			settings := `[{"key": "k", "value": [` + jsonItems(8000, `{"":0}`) + `]}]`
 			for i := range 120 {
@@ -321,6 +431,12 @@ func TestLargestRequestsStayWithinTheMemoryLimit(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { try(newSite(t).seed()) })
 	}
+}
+
+// addTrack adds an environment that is promoted from Dev. Its name is T and the number.
+func (s *site) addTrack(number int) {
+	body := fmt.Sprintf(`{"name": "T%d", "promoteFrom": "Dev"}`, number)
+	s.play([]exchange{{"POST", inAcme + "/environments/", body, 201, ""}})
 }
 
 // siteWithLongPaths returns a site of 20 KB whose application takes about 25 MB.
@@ -346,6 +462,7 @@ func TestApplicationsOfAnOrganizationShareAMemoryLimit(t *testing.T) {
 		t.Errorf("the clones take %d MB", peak)
 	}
 
+	s.revise("POST", s.revise("DELETE", inAcme+"/applications/copy0", "")+"/_revert", "")
 	s.play([]exchange{
 		{"PUT", clone + "b", "", 403, limit},
 		{"PUT", "/quotas/acme", `{"bytes": 17179869184}`, 200, ""},
@@ -358,6 +475,16 @@ func TestApplicationsOfAnOrganizationShareAMemoryLimit(t *testing.T) {
 		{"DELETE", inAcme + "/applications/c", "", 204, ""},
 		{"PUT", clone + "c", "", 403, limit},
 	})
+
+	// It can also revert its latest edit. Reverting older deletions would let it grow without a limit.
+	older := s.revise("DELETE", inAcme+"/applications/copy0", "")
+	s.play([]exchange{{"PUT", "/quotas/acme", `{"bytes": 17179869184}`, 200, ""}, {"PUT", clone + "c", "", 200, ""}})
+	latest := s.revise("DELETE", inAcme+"/applications/b", "")
+	s.play([]exchange{
+		{"PUT", "/quotas/acme", `{"bytes": 1073741824}`, 200, ""},
+		{"POST", older + "/_revert", "", 403, limit},
+	})
+	s.revise("POST", latest+"/_revert", "")
 }
 
 func TestLinksOfAHostShareALimit(t *testing.T) {
