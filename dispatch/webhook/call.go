@@ -26,7 +26,6 @@ import (
 const (
 	runTimeout      = 25 * time.Second // for all attempts
 	maxResponse     = 256 << 10        // bytes of a response with properties, and of all their values together
-	maxProperties   = 100              // per webhook
 	maxDescentSteps = 5                // after the .. in a JSONPath
 	maxPathLength   = 200              // bytes of a JSONPath
 	maxMatches      = 100              // values per JSONPath
@@ -183,11 +182,6 @@ type path struct {
 
 // propertyPaths parses the JSONPaths of a webhook's properties.
 func propertyPaths(w *model.Webhook) ([]path, error) {
-	if len(w.Properties) > maxProperties {
-		return nil, model.Errorf(model.Invalid, "properties: there are %d: specify at most %d",
-			len(w.Properties), maxProperties)
-	}
-
 	out := make([]path, 0, len(w.Properties))
 	for _, p := range w.Properties {
 		e, err := parsePath(p.JSONPath)

@@ -58,6 +58,9 @@ type Webhook struct {
 	OwnerMark
 }
 
+// maxWebhookProperties limits the JSONPaths that one run of a webhook evaluates.
+const maxWebhookProperties = 100
+
 // Validate checks the webhook's name, request and event subscription. It returns an Invalid error with one message per
 // problem. Call Normalize first, because the fields that have defaults must not be empty.
 func (w *Webhook) Validate() error {
@@ -88,6 +91,10 @@ func (w *Webhook) Validate() error {
 		if p.Name == "" {
 			c.failAt("parameters", "a parameter has no name: specify one")
 		}
+	}
+
+	if len(w.Properties) > maxWebhookProperties {
+		c.failAt("properties", "there are %d properties: specify at most %d", len(w.Properties), maxWebhookProperties)
 	}
 
 	w.validateEvents(&c)
