@@ -80,13 +80,16 @@ func (s admittedStore) UpdateIndex(ctx context.Context, fn func(tx *state.Tx) er
 }
 
 // withCPUSlot wraps a transaction so that its expensive computations wait for the CPU slot of the context's request.
-// The slot is released after each run of the transaction, before the commit is awaited.
+// The slot is released after each run of the transaction, before the commit is awaited. Its reads end with ctx.
 func withCPUSlot(ctx context.Context, fn func(tx *state.Tx) error) func(tx *state.Tx) error {
 	return func(tx *state.Tx) error {
 		tx.SetAdmission(refuseAdmission)
 		if c := callOf(ctx); c != nil {
 			tx.SetAdmission(func(orgID string) (context.Context, error) { return ctx, c.admitWithin(ctx, orgID) })
 			defer c.releaseCPUSlot()
+
+			release := tx.Until(ctx)
+			defer release()
 		}
 
 		return fn(tx)

@@ -158,6 +158,9 @@ func prepareDryRun(c *call) error {
 // commitWrite, it tries again with deferred changes if the result is too large.
 func tryWrite(c *call, view *state.View, then func(tx *state.Tx, at scope) error) error {
 	err := state.DryRun(view, c.caller.name).Try(func(tx *state.Tx) error {
+		release := tx.Until(c.req.Context())
+		defer release()
+
 		state.Admit(tx, c.party())
 		at, _, err := checkedWrite(c, tx, c.endpoint.write)
 		if err != nil {

@@ -118,7 +118,8 @@ func readOnce(c *call, view *state.View) (reply, error) {
 // authorizeInView must have succeeded for the view. A NotFound error from the handler is wrapped in missingError.
 func readResponse(c *call, view *state.View) (reply, error) {
 	// Expensive work on this view waits for the organization's share of the CPU, which is released on return.
-	view = view.WithAdmission(c.admit)
+	view, release := view.WithAdmission(c.admit).Until(c.req.Context())
+	defer release()
 	defer c.endRead(time.Now())
 
 	c.setStateHeaders(view.Epoch(), view.Index())

@@ -60,7 +60,8 @@ func exportSite(c *call, r state.Reader, at scope) (any, error) {
 
 // showSiteComparison compares a site without trying its writes, so it also serves callers who may not apply the site.
 func showSiteComparison(c *call, view *state.View, at scope, doc model.SiteRequest) (any, error) {
-	view = view.WithAdmission(c.admit)
+	view, release := view.WithAdmission(c.admit).Until(c.req.Context())
+	defer release()
 	defer c.releaseCPUSlot()
 
 	compared, err := compareSite(c, view, at, doc)

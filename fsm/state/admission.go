@@ -1,6 +1,9 @@
 package state
 
-import "context"
+import (
+	"context"
+	"sync/atomic"
+)
 
 // Admission is called before something expensive is computed for an organization, such as a file from its template. It
 // waits until the computation may begin, or returns an error. The context ends when nobody wants the result any
@@ -50,6 +53,42 @@ func Admit(r Reader, orgID string) context.Context {
 func StopIfDone(ctx context.Context) {
 	if err := ctx.Err(); err != nil {
 		panic(admissionError{err})
+	}
+}
+
+// lifetime ties the reads of a view to a context, until it is released.
+type lifetime struct {
+	ctx        context.Context
+	isReleased atomic.Bool
+}
+
+// Until returns a copy of the view in which every read of a row or range first calls StopIfDone, so that no loop over
+// the state outlives ctx. Call release before you leave the code that recovers from that panic. The copy, and the
+// readers that were made from it, then ignore ctx.
+func (v *View) Until(ctx context.Context) (_ *View, release func()) {
+	c := *v
+	c.lifetime = &lifetime{ctx: ctx}
+	return &c, func() { c.lifetime.isReleased.Store(true) }
+}
+
+// Until is like View.Until for the transaction's reads.
+func (tx *Tx) Until(ctx context.Context) (release func()) {
+	tx.base, release = tx.base.Until(ctx)
+	return release
+}
+
+// Detached returns a copy of the view that neither waits for admission nor ends with a request. Use it for work that
+// several requests share.
+func (v *View) Detached() *View {
+	c := *v
+	c.admission = nil
+	c.lifetime = nil
+	return &c
+}
+
+func (v *View) stopIfDone() {
+	if v.lifetime != nil && !v.lifetime.isReleased.Load() {
+		StopIfDone(v.lifetime.ctx)
 	}
 }
 

@@ -14,6 +14,7 @@ type View struct {
 	ws  *WatchSet
 
 	admission Admission // nil means that Admit never waits
+	lifetime  *lifetime // nil unless the view comes from Until
 	attached  any       // see Tx.Attach
 }
 
@@ -60,12 +61,14 @@ func (v *View) Await(ctx context.Context, index uint64) (*View, error) {
 	later := v.st.View().WithTime(v.now)
 	later.ws = v.ws
 	later.admission = v.admission
+	later.lifetime = v.lifetime
 	return later, nil
 }
 
 func (v *View) store() *Store { return v.st }
 
 func (v *View) peek(table, key string) *record {
+	v.stopIfDone()
 	v.st.noteRead(table, key, 1)
 	return v.pub.row(table, key)
 }
@@ -94,6 +97,7 @@ func (v *View) members(table, rng string) []*record {
 		v.ws.add(v, changeContent, table, rng)
 	}
 
+	v.stopIfDone()
 	recs := v.pub.list(table, rng)
 	v.st.noteRead(table, rng, max(len(recs), 1))
 	return recs
@@ -106,6 +110,7 @@ func (v *View) firstKeys(table, rng string, n int) []string {
 		v.ws.add(v, changeMembers, table, rng)
 	}
 
+	v.stopIfDone()
 	keys := v.pub.keys(table, rng, n)
 	v.st.noteRead(table+KeysSuffix, rng, max(len(keys), 1))
 	return keys

@@ -209,8 +209,9 @@ func (f *Fleet) refresh(known map[profile]*names) {
 	shared := state.NewWatchSet()
 
 	// The caller holds the cache's lock. Waiting for admission (the limit on concurrent expensive work) here could
-	// deadlock with an admitted request that needs the lock.
-	view := f.view.WithAdmission(nil)
+	// deadlock with an admitted request that needs the lock. Stopping with the request would leave the same work to
+	// the next one.
+	view := f.view.Detached()
 	ownView := view.Watched(own)
 	if changed.Affects(f.members) {
 		f.ids = state.Keys[model.HostRow](ownView, model.HostsOfOrganization(f.orgID))

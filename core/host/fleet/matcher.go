@@ -50,11 +50,11 @@ type matcher struct {
 }
 
 // spend charges the work for processing a value of the given size to the matcher's budget, and reports whether the
-// budget allows it. When the matcher first exceeds freeWork, spend waits for admission.
+// budget allows it. After each freeWork, spend waits for admission, which also ends an abandoned request.
 func (m *matcher) spend(bytes int) bool {
-	free := m.work > maxWork-freeWork
+	portions := (maxWork - m.work) / freeWork
 	m.work -= workPerValue + bytes
-	if free && m.work <= maxWork-freeWork {
+	if m.work > 0 && (maxWork-m.work)/freeWork > portions {
 		state.Admit(m.own, m.orgID)
 	}
 
