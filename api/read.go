@@ -140,9 +140,8 @@ func readResponse(c *call, view *state.View) (reply, error) {
 		return reply{}, err
 	}
 
-	if jsonsize.Encoded(value, maxResponseBytes) > maxResponseBytes {
-		return reply{}, model.Errorf(model.TooLarge,
-			"the response would have more than %d MiB: read its objects or settings one at a time", maxResponseBytes>>20)
+	if err := checkResponseSize(value); err != nil {
+		return reply{}, err
 	}
 
 	response, err := c.encode(value)
@@ -153,9 +152,19 @@ func readResponse(c *call, view *state.View) (reply, error) {
 	return response, err
 }
 
-// maxResponseBytes limits the data in the response to a read. It applies before the response is encoded, because
+// maxResponseBytes limits the data in a response. It applies before the response is encoded, because
 // thousands of items can share one large value or schema.
 const maxResponseBytes = 64 << 20
+
+// checkResponseSize returns TooLarge if a handler's result exceeds maxResponseBytes.
+func checkResponseSize(value any) error {
+	if jsonsize.Encoded(value, maxResponseBytes) > maxResponseBytes {
+		return model.Errorf(model.TooLarge, "the response would have more than %d MiB: "+
+			"read or change its objects or settings one at a time", maxResponseBytes>>20)
+	}
+
+	return nil
+}
 
 // isSameResponse reports whether two responses look the same to the caller.
 func isSameResponse(a reply, aErr error, b reply, bErr error) bool {

@@ -364,6 +364,10 @@ func deliverWrite(c *call, tx *state.Tx, at scope, value any) (_ any, err error)
 		return nil, err
 	}
 
+	if err := checkResponseSize(value); err != nil {
+		return nil, err
+	}
+
 	if err := checkIgnoredFields(c, value); err != nil {
 		return nil, err
 	}
