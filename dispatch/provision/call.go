@@ -234,7 +234,7 @@ func distributionOf(r state.Reader, w *model.MachineWork) (*model.DistributionRo
 // changes, because somebody may have fixed the cause.
 func (d DriverQueries) inputs(r state.Reader, w *model.MachineWork) string {
 	_, c, _ := d.callOf(r, w) // a call that cannot be made has a digest too
-	parts := []any{c.Settings, c.Reach}
+	parts := []any{digestsOf(c.Settings), c.Reach}
 	if c.Agent != nil {
 		parts = append(parts, c.Agent.URI, c.Agent.Problem)
 	}
@@ -242,7 +242,7 @@ func (d DriverQueries) inputs(r state.Reader, w *model.MachineWork) string {
 	if w.Provisions() {
 		p, _ := state.Get[model.PlatformRow](r, w.PlatformID)
 		dist, all := distributionOf(r, w)
-		parts = append(parts, p, dist, all)
+		parts = append(parts, p, dist, digestsOf(all))
 		if host, ok := state.Get[model.HostRow](r, w.HostID); ok {
 			parts = append(parts, plan.PathOrigins(r, host))
 		}
@@ -251,6 +251,27 @@ func (d DriverQueries) inputs(r state.Reader, w *model.MachineWork) string {
 	sum := sha256.New()
 	_ = json.NewEncoder(sum).Encode(parts) // rows and settings are stored as JSON
 	return hex.EncodeToString(sum.Sum(nil))
+}
+
+// digestsOf returns the digest of each setting's value. Thousands of links can share the bytes of one large value,
+// which it reads only once.
+func digestsOf(values map[string]json.RawMessage) map[string]string {
+	digests := map[string]string{}
+	byStart := map[*byte]string{}
+	for key, value := range values {
+		if len(value) == 0 {
+			continue
+		}
+
+		start := &value[0]
+		if byStart[start] == "" {
+			byStart[start] = state.Digest(value)
+		}
+
+		digests[key] = byStart[start]
+	}
+
+	return digests
 }
 
 // enrollLimit returns how long a machine may take from its start until its agent enrolls, or 0 for no limit. The

@@ -3,6 +3,7 @@ package provision
 import (
 	"bytes"
 	"encoding/json"
+	"maps"
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/plan"
@@ -97,7 +98,7 @@ func unchangedSettings(
 	}
 
 	planned, err := settings(tx, attachment)
-	return stored, err == nil && isSameJSON(planned, stored)
+	return stored, err == nil && maps.Equal(digestsOf(planned), digestsOf(stored))
 }
 
 func isSameJSON(a, b any) bool { return bytes.Equal(model.ToJSON(a), model.ToJSON(b)) }

@@ -104,16 +104,24 @@ type level struct {
 }
 
 // newMachineData resolves the settings of a host's platform and distribution, and renders the distribution's settings
-// that are templates. It returns an Invalid error if one cannot be rendered.
+// that are templates. It returns an Invalid error if one cannot be rendered, or if the links exceed their limit.
+// Drivers and built-in variables read settings without a template, and would take a refused link for an unset key.
 func newMachineData(latest state.Reader, host *model.HostRow, see resolve.See, boot Boot) (*machineData, error) {
 	r := revision.ViewOf(latest, host.ID)
 	m := &machineData{r: r, host: host, boot: boot, distribution: level{vars: variables{}}}
 	if c, _, err := lookup.PlatformOf(r, host.OrgID, host.ID); err == nil {
 		m.platform.Renderer, m.platform.vars = resolveVariables(r, lookup.OwnerOf(c), see)
+		if err := m.platform.linkErr; err != nil {
+			return nil, err
+		}
 	}
 
 	if c, _, err := lookup.DistributionOf(r, host.OrgID, host.ID); err == nil {
 		m.distribution.Renderer, m.distribution.vars = resolveVariables(r, lookup.OwnerOf(c), see)
+		if err := m.distribution.linkErr; err != nil {
+			return nil, err
+		}
+
 		m.inheritHardware()
 		if err := m.renderSettings(); err != nil {
 			return nil, err

@@ -7,7 +7,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxLinkUnits limits what the links in an application's chain lead to, in the units of references. A link is short,
+// maxLinkUnits limits what the links in a chain lead to, in the units of references. A link is short,
 // but planning copies and decodes its whole value.
 const maxLinkUnits = (16 << 20) / bytesPerUnit
 
@@ -40,7 +40,7 @@ func (c Chain) refusesLink(key string, row *model.SettingRow) bool {
 		return c.Recorded.Settings[key].IsRefused
 	}
 
-	return row.Kind() == model.SettingLink && c.Application() != nil && c.exceedsLinkLimit != nil && c.exceedsLinkLimit()
+	return row.Kind() == model.SettingLink && c.exceedsLinkLimit != nil && c.exceedsLinkLimit()
 }
 
 // withAllLinks returns the chain without its limit for links. A search for secrets must not miss any.

@@ -48,7 +48,8 @@ type Chain struct {
 	isForDriver bool                             // the values go to a platform's driver
 	Recorded    *Inputs                          // if not nil, the values come from it instead of the owners
 
-	exceedsLinkLimit func() bool // nil: its links have no limit
+	exceedsLinkLimit func() bool                 // nil: its links have no limit
+	masks            map[valueID]json.RawMessage // results of maskOf; nil: they are not kept
 }
 
 // ListedChain is like ChainOf, but reads all settings of the owners up front, for resolving many keys. A transaction
@@ -182,7 +183,8 @@ func ForDriver(r state.Reader, o model.Owner) ([]Effective, error) {
 		r = revision.ViewOf(r, hostID)
 	}
 
-	chain := ListedChain(r, o)
+	// Too many links must not keep anyone from stopping or destroying a machine. They share the bytes of their values.
+	chain := ListedChain(r, o).withAllLinks()
 	chain.isForDriver = true
 	return slices.DeleteFunc(chain.All(r), func(e Effective) bool { return e.IsWithheld || e.composed != nil }), nil
 }
@@ -207,6 +209,7 @@ func (c Chain) All(r state.Reader) []Effective { return c.getAll(r, c.Keys(r)) }
 // getAll is like All for some of the chain's keys.
 func (c Chain) getAll(r state.Reader, keys []string) []Effective {
 	out := slices.Grow([]Effective(nil), len(keys))
+	c.masks = map[valueID]json.RawMessage{}
 	units := 0
 	for _, key := range keys {
 		e, ok := lookUpKey(r, c, key, nil)

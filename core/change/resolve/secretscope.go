@@ -127,15 +127,39 @@ func (c Chain) withhold(r state.Reader, e *Effective) {
 		return
 	}
 
-	secrecy := c.secrecyOf(r, e)
-	if secrecy == nil || isShared(r, e.Stored, to) || c.isPlatformCredential(r, e) {
+	masked := c.maskOf(r, e)
+	if masked == nil || isShared(r, e.Stored, to) || c.isPlatformCredential(r, e) {
 		return
 	}
 
-	e.Value = secrecy.Mask(e.Value)
+	e.Value = masked
 	e.Version = ""
 	e.Stamp = ""
 	e.IsWithheld = true
+}
+
+// maskOf returns a value with its secret parts masked, or nil if it has none. Within getAll, all links to a value share
+// the result.
+func (c Chain) maskOf(r state.Reader, e *Effective) json.RawMessage {
+	if len(e.Value) == 0 {
+		return nil
+	}
+
+	id := valueID{e.Stored, &e.Value[0]}
+	masked, ok := c.masks[id]
+	if ok {
+		return masked
+	}
+
+	if secrecy := c.secrecyOf(r, e); secrecy != nil {
+		masked = secrecy.Mask(e.Value)
+	}
+
+	if c.masks != nil {
+		c.masks[id] = masked
+	}
+
+	return masked
 }
 
 // isPlatformCredential reports whether a value is a secret that the organization has set for a platform's driver. The
