@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/comodit"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -42,7 +43,8 @@ func checkPublicTexts(c *call, tx *state.Tx, at scope) error {
 	r := tx.Untracked()
 	secrets, _ := lookup.SecretSettings(r, at.org.ID)
 	for _, secret := range at.knownSecrets(r, secrets) {
-		if place := placeOfSecret(ctx, texts, secret.values); place != "" {
+		state.StopIfDone(ctx)
+		if place := placeOfSecret(ctx, texts, withoutShort(secret.secrecy.Texts(secret.value))); place != "" {
 			return model.Errorf(model.Invalid, "%s contains the value of the secret %q, which every reader would see: "+
 				"let an application write the secret to a file, and read that file in the command", place, secret.key)
 		}
@@ -51,30 +53,35 @@ func checkPublicTexts(c *call, tx *state.Tx, at scope) error {
 	return nil
 }
 
-// knownSecret is a secret setting or default, with the strings in it that are long enough to look for.
+// knownSecret is a secret setting or default. It isn't decoded yet, because all of them together may be too large.
 type knownSecret struct {
-	key    string
-	values []string
+	key     string
+	secrecy *model.Secrecy
+	value   []byte
+}
+
+// withoutShort removes the secrets that are too short to look for.
+func withoutShort(secrets []string) []string {
+	return slices.DeleteFunc(secrets, func(secret string) bool { return len(secret) < minRefusedSecret })
 }
 
 // knownSecrets returns the secrets that the caller may know, out of some settings and the defaults of all parameters.
 func (at scope) knownSecrets(r state.Reader, settings []lookup.SecretSetting) (known []knownSecret) {
-	add := func(owner model.Owner, key string, values []string) {
+	add := func(owner model.Owner, secret knownSecret) {
 		if at.grants.MayKnowSecrets(r, owner) {
-			isShort := func(value string) bool { return len(value) < minRefusedSecret }
-			known = append(known, knownSecret{key, slices.DeleteFunc(values, isShort)})
+			known = append(known, secret)
 		}
 	}
 
 	for _, setting := range settings {
-		add(setting.Owner, setting.Name, setting.Secrecy.Texts(setting.Value))
+		add(setting.Owner, knownSecret{setting.Name, setting.Secrecy, setting.Value})
 	}
 
 	org := lookup.OwnerOf(at.org)
 	for _, object := range lookup.TemplatedFor(r, org) {
 		for _, param := range *object.ParameterList() {
 			if secrecy := model.ParseSecrecy(param.SettingSchema()); secrecy != nil {
-				add(org, param.Key, secrecy.Texts(param.Value))
+				add(org, knownSecret{param.Key, secrecy, param.Value})
 			}
 		}
 	}
@@ -85,13 +92,18 @@ func (at scope) knownSecrets(r state.Reader, settings []lookup.SecretSetting) (k
 // maskKnownSecrets returns a copy of texts without the secrets that the caller may know. Masking any others would
 // confirm a guess.
 func (at scope) maskKnownSecrets(r state.Reader, texts []string) []string {
-	var values []string
+	var known resolve.SecretCollector
 	settings, _ := lookup.SecretSettings(r, at.org.ID)
 	for _, secret := range at.knownSecrets(r, settings) {
-		values = append(values, secret.values...)
+		known.Add(secret.secrecy, secret.value)
 	}
 
-	secrets := redact.New(values, redact.Options{Mask: redact.Mask})
+	options := redact.Options{Mask: redact.Mask}
+	secrets := redact.Everything(options, resolve.MaxSecretBytes)
+	if values, ok := known.Texts(); ok {
+		secrets = redact.New(withoutShort(values), options)
+	}
+
 	masked := slices.Clone(texts)
 	for i, text := range texts {
 		masked[i] = secrets.Mask(text)

@@ -57,7 +57,7 @@ func New(secrets []string, options Options) *Values {
 		for _, form := range formsOf(secret) {
 			memory += len(form) + bytesPerPiece*(1+len(form)/(pieceSize/2))
 			if memory > maxMemory {
-				return maskingEverything(options)
+				return Everything(options, maxMemory)
 			}
 
 			if !options.WholeWords || strings.TrimSpace(form) != "" {
@@ -76,15 +76,16 @@ func New(secrets []string, options Options) *Values {
 	return newValues(pieces, options)
 }
 
-// maskingEverything returns Values for which every byte is a secret.
-func maskingEverything(options Options) *Values {
+// Everything returns Values for which every byte is a secret. Its mask names the limit, in bytes, that the real secrets
+// exceed.
+func Everything(options Options, limit int) *Values {
 	pieces := make([]string, 256)
 	for b := range pieces {
 		pieces[b] = string([]byte{byte(b)})
 	}
 
 	mask := fmt.Sprintf("%s (all hidden, because masking the secrets would take more than %d MiB)",
-		cmp.Or(options.Mask, ShortMask), maxMemory>>20)
+		cmp.Or(options.Mask, ShortMask), limit>>20)
 	return newValues(pieces, Options{Mask: mask})
 }
 

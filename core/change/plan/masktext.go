@@ -25,7 +25,13 @@ func KnownSecrets(r state.Reader, hostID string) *redact.Values {
 		return nil
 	}
 
-	return redact.New(secretHistory(r, host), redact.Options{Mask: redact.Mask, WholeWords: true})
+	options := redact.Options{Mask: redact.Mask, WholeWords: true}
+	secrets, isComplete := secretHistory(r, host)
+	if !isComplete {
+		return redact.Everything(options, resolve.MaxSecretBytes)
+	}
+
+	return redact.New(secrets, options)
 }
 
 // MaskTexts masks the present and former secrets of a host in strings that its machine reported, of at most MaxMasked
@@ -68,17 +74,24 @@ func StripEscapes(text string) string {
 const maxFormerSecrets = 64
 
 // secretHistory returns the former secret values of a host, the oldest first, and then the present ones.
-func secretHistory(r state.Reader, h *model.HostRow) []string {
-	present := model.Union(resolve.SecretTexts(revision.ViewOf(r, h.ID), h))
+// If the present ones exceed resolve.MaxSecretBytes, it returns the stored history unchanged, and false.
+func secretHistory(r state.Reader, h *model.HostRow) (_ []string, isComplete bool) {
+	var secrets resolve.SecretCollector
+	secrets.AddHost(revision.ViewOf(r, h.ID), h)
 	if len(revision.Versions(r, h.OrgID)) > 1 {
-		present = model.Union(present, resolve.SecretTexts(revision.Latest(r), h))
+		secrets.AddHost(revision.Latest(r), h)
 	}
 
+	present, isComplete := secrets.Texts()
 	var former []string
 	if a, ok := state.Get[model.AppliedRow](r, h.ID); ok && a.Secrets != "" {
 		if data, _ := state.Content(r, h.OrgID, a.Secrets); json.Unmarshal(data, &former) != nil {
-			return present // the content is gone because the organization is being deleted
+			return present, isComplete // the content is gone because the organization is being deleted
 		}
+	}
+
+	if !isComplete {
+		return former, false
 	}
 
 	former = slices.DeleteFunc(former, func(s string) bool {
@@ -86,8 +99,11 @@ func secretHistory(r state.Reader, h *model.HostRow) []string {
 		return has
 	})
 
-	return append(former[max(0, len(former)-maxFormerSecrets):], present...)
+	return append(former[max(0, len(former)-maxFormerSecrets):], present...), true
 }
 
 // SecretHistory returns the content for AppliedRow.Secrets, with the present secrets of a host added.
-func SecretHistory(r state.Reader, h *model.HostRow) []byte { return model.ToJSON(secretHistory(r, h)) }
+func SecretHistory(r state.Reader, h *model.HostRow) []byte {
+	history, _ := secretHistory(r, h)
+	return model.ToJSON(history)
+}

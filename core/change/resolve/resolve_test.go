@@ -212,15 +212,18 @@ func TestSecretWithManyLinksIsCollectedOnce(t *testing.T) {
 	w := coretest.New(t)
 	org := w.Owner(model.LevelOrganization, w.Org)
 	secret := coretest.Value(`{"secret":true}`)
-	w.Set(org, model.Setting{Key: "own", Value: coretest.Value(`"s3cret"`), Schema: secret})
-	for i := range 20 {
+	text := strings.Repeat("x", 200_000) // a copy for each link would exceed MaxSecretBytes
+	w.Set(org, model.Setting{Key: "own", Value: model.ToJSON(text), Schema: secret})
+	for i := range 90 {
 		w.Set(org, model.Setting{Key: fmt.Sprint("link", i), Link: "organizations/Demo/settings/own", Schema: secret})
 	}
 
 	id := w.Host("h1")
 	host, _ := state.Get[model.HostRow](w.DB.Local(), id)
-	if got := resolve.SecretTexts(w.DB.Local(), host); len(got) != 1 || got[0] != "s3cret" {
-		t.Errorf("got %q", got)
+	var secrets resolve.SecretCollector
+	secrets.AddHost(w.DB.Local(), host)
+	if got, _ := secrets.Texts(); len(got) != 1 || got[0] != text {
+		t.Errorf("got %.20q", got)
 	}
 }
 

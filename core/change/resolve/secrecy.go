@@ -220,8 +220,48 @@ func machineSecrets(r state.Reader, h *model.HostRow) []model.Owner {
 	return SecretOwners(out)
 }
 
-// SecretTexts returns the strings of all secret settings that apply to anything on a host.
-func SecretTexts(r state.Reader, h *model.HostRow) []string {
+// MaxSecretBytes limits the secret values that are collected for masking. Each string in them adds bytesPerText.
+const MaxSecretBytes = 16 << 20
+
+const bytesPerText = 16
+
+// SecretCollector collects the strings in secret values, up to MaxSecretBytes. The zero value is empty.
+type SecretCollector struct {
+	seen  map[string]*model.Secrecy // by value
+	texts []string
+	bytes int
+}
+
+// Add collects the parts of a value that secrecy marks. Links and inheritance can repeat a large value thousands of
+// times, so it skips a value that it already has.
+func (c *SecretCollector) Add(secrecy *model.Secrecy, value []byte) {
+	if secrecy == nil || c.bytes > MaxSecretBytes || c.seen[string(value)].Covers(secrecy) {
+		return
+	}
+
+	if c.seen == nil {
+		c.seen = map[string]*model.Secrecy{}
+	}
+
+	secrecy = secrecy.Or(c.seen[string(value)])
+	c.seen[string(value)] = secrecy
+
+	texts := secrecy.Texts(value)
+	c.texts = append(c.texts, texts...)
+	c.bytes += len(value) + bytesPerText*len(texts)
+}
+
+// Texts returns the sorted strings without duplicates, or false if the values have exceeded MaxSecretBytes.
+func (c *SecretCollector) Texts() ([]string, bool) {
+	if c.bytes > MaxSecretBytes {
+		return nil, false
+	}
+
+	return model.Union(c.texts), true
+}
+
+// AddHost collects all secret settings that apply to anything on a host.
+func (c *SecretCollector) AddHost(r state.Reader, h *model.HostRow) {
 	owners := MachineOwners(r, h)
 	installations := state.List[model.InstallationRow](r, model.InstallationsOf(h.ID))
 	for _, installation := range installations {
@@ -232,18 +272,10 @@ func SecretTexts(r state.Reader, h *model.HostRow) []string {
 		owners = append(owners, lookup.OwnerOf(h))
 	}
 
-	// Links and inheritance can repeat a large value thousands of times, so decode each value only once.
-	values := map[string]*model.Secrecy{}
-	add := func(secrecy *model.Secrecy, value []byte) {
-		if secrecy != nil && !values[string(value)].Covers(secrecy) {
-			values[string(value)] = values[string(value)].Or(secrecy)
-		}
-	}
-
 	// The machine may still have a generated secret that no application reads any longer.
 	for _, row := range state.List[model.SettingRow](r, model.SettingsOf(h.ID)) {
 		if row.AppID != "" {
-			add(model.ParseSecrecy(row.Schema), row.Value)
+			c.Add(model.ParseSecrecy(row.Schema), row.Value)
 		}
 	}
 
@@ -252,21 +284,13 @@ func SecretTexts(r state.Reader, h *model.HostRow) []string {
 	// Most keys only have a default, which is secret only if a parameter says so.
 	isMarked := func(key string) bool { return marked.parameters()[key] != nil }
 	for _, o := range owners {
-		c := ListedChain(r, o).withAllLinks()
-		for _, e := range c.getAll(r, c.keysWith(r, isMarked)) {
+		chain := ListedChain(r, o).withAllLinks()
+		for _, e := range chain.getAll(r, chain.keysWith(r, isMarked)) {
 			if e.Problem() == nil {
-				add(marked.Secrecy(c, e.Key), e.Value)
+				c.Add(marked.Secrecy(chain, e.Key), e.Value)
 			}
 		}
 	}
-
-	var out []string
-	for value, secrecy := range values {
-		out = append(out, secrecy.Texts([]byte(value))...)
-	}
-
-	slices.Sort(out)
-	return out
 }
 
 // MachineOwners returns the contexts of a host's platform and distribution.
