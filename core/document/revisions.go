@@ -103,7 +103,7 @@ func (c *RevisionChanges) findSecrets() {
 	for _, later := range revision.Newest(c.latest, c.row.OrgID, 0) {
 		if later.Before != "" && mayShareRows(later, c.row) {
 			state.Admit(c.latest, c.row.OrgID)
-			c.addSecretsOf(revision.LoadDiff(c.latest, later.OrgID, later.Before, later.After), names)
+			c.addSecretsOf(revision.PeekDiff(c.latest, later), names)
 		}
 
 		if later.ID == c.row.ID {

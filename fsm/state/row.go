@@ -9,11 +9,14 @@
 package state
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"runtime"
 	"slices"
 	"sync/atomic"
 	"time"
+	"weak"
 
 	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
@@ -295,7 +298,7 @@ func shared[T any](by Reader, r *record) *T {
 		}
 	}
 
-	t := decode[T](by, r, mustOpenValue(by, r))
+	t := decodeOnce[T](by, r)
 	if !r.cache.CompareAndSwap(nil, new(any(t))) {
 		if first, ok := (*r.cache.Load()).(*T); ok {
 			return first
@@ -303,4 +306,36 @@ func shared[T any](by Reader, r *record) *T {
 	}
 
 	return t
+}
+
+// loadedKey is the cache key for a row of a table with TableOptions.Load. It is the digest of the row's JSON.
+type loadedKey[T any] [sha256.Size]byte
+
+// decodeOnce is like decode. TableOptions.Load can make an object far larger than its record, and many row sets can
+// have the same version of a row. Equal records of such a table therefore get the same object while anyone holds it.
+func decodeOnce[T any](by Reader, r *record) *T {
+	value := mustOpenValue(by, r)
+	if by == nil || by.store().tables.defs[r.table] == nil || by.store().tables.defs[r.table].load == nil {
+		return decode[T](by, r, value)
+	}
+
+	cache := by.store().decoded
+	key := loadedKey[T](sha256.Sum256(value))
+	for {
+		if ref, ok := cache.Load(key); ok {
+			if t := ref.(weak.Pointer[T]).Value(); t != nil {
+				return t
+			}
+
+			cache.CompareAndDelete(key, ref)
+		}
+
+		// If a concurrent reader is faster, the next round returns its object.
+		t := decode[T](by, r, value)
+		ref := weak.Make(t)
+		if _, isTaken := cache.LoadOrStore(key, ref); !isTaken {
+			runtime.AddCleanup(t, func(ref weak.Pointer[T]) { cache.CompareAndDelete(key, ref) }, ref)
+			return t
+		}
+	}
 }

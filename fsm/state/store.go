@@ -94,6 +94,7 @@ type (
 	}
 
 	syncMap interface {
+		LoadOrStore(key, value any) (any, bool)
 		Load(key any) (value any, ok bool)
 		Store(key, value any)
 		CompareAndDelete(key, old any) (deleted bool)

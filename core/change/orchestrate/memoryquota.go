@@ -2,14 +2,17 @@ package orchestrate
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// An organization's applications may take 1/memoryFraction of its byte quota in memory, and at least minMemory.
+// An organization's applications may take 1/memoryFraction of its byte quota in memory, and at least minMemory. Their
+// other versions may take the same again.
 const (
 	memoryFraction = 64
 	minMemory      = 128 << 20
@@ -29,7 +32,7 @@ func checkApplicationMemory(tx *state.Tx) error {
 	}
 
 	for orgID, growth := range growthByOrg {
-		if growth <= 0 {
+		if growth <= 0 || revertsLatestEdit(tx, orgID) {
 			continue
 		}
 
@@ -44,8 +47,7 @@ func checkApplicationMemory(tx *state.Tx) error {
 			total += plan.ApplicationMemory(tx, app)
 		}
 
-		limit := max(lookup.QuotaOf(tx.Before(), orgID).Bytes/memoryFraction, minMemory)
-		if total > limit {
+		if limit := memoryLimit(tx, orgID); total > limit {
 			return model.Errorf(model.Forbidden, "the organization's applications would take more than %d MiB of memory: "+
 				"remove applications or files, or ask a cluster administrator to raise the quota for bytes to %d GiB",
 				limit>>20, (total*memoryFraction)>>30+1)
@@ -53,4 +55,49 @@ func checkApplicationMemory(tx *state.Tx) error {
 	}
 
 	return nil
+}
+
+// checkVersionMemory returns Forbidden if a transaction adds a version of an application, and the versions in tracks
+// and unreleased revisions then exceed their memory limit. Planning any host reads all of them. A promotion always
+// passes, because it only copies versions, and is the way to get rid of the old ones.
+func checkVersionMemory(tx *state.Tx) error {
+	for _, row := range state.Created[model.RevisionRow](tx) {
+		mayAddVersion := row.Edit.Applications || row.EditsTrack()
+		if !mayAddVersion || row.Kind == model.RevisionPromotion || revertsLatestEdit(tx, row.OrgID) {
+			continue
+		}
+
+		total := 0
+		for app := range revision.OtherApplications(tx.Untracked(), row.OrgID) {
+			total += plan.ApplicationMemory(tx, app)
+		}
+
+		if limit := memoryLimit(tx, row.OrgID); total > limit {
+			return model.Errorf(model.Forbidden, "the versions of applications that environments and rollouts still have "+
+				"would take more than %d MiB of memory: promote the waiting revisions, finish or revert rollouts, "+
+				"or ask a cluster administrator to raise the quota for bytes to %d GiB",
+				limit>>20, (total*memoryFraction)>>30+1)
+		}
+	}
+
+	return nil
+}
+
+func memoryLimit(tx *state.Tx, orgID string) int {
+	return max(lookup.QuotaOf(tx.Before(), orgID).Bytes/memoryFraction, minMemory)
+}
+
+// revertsLatestEdit reports whether a transaction reverts an organization's newest revision and nothing else, unless
+// that is a revert itself. It restores what the nodes have just held, so it is allowed even after a quota was lowered.
+func revertsLatestEdit(tx *state.Tx, orgID string) bool {
+	created := state.Created[model.RevisionRow](tx)
+	if len(created) != 1 || len(created[0].Undoes) == 0 {
+		return false
+	}
+
+	for _, newest := range revision.Newest(tx.Before(), orgID, 0) {
+		return len(newest.Undoes) == 0 && slices.Equal(created[0].Undoes, []string{newest.ID})
+	}
+
+	return false
 }

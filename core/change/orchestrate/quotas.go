@@ -68,6 +68,10 @@ func CheckQuota(tx *state.Tx) error {
 		return err
 	}
 
+	if err := checkVersionMemory(tx); err != nil {
+		return err
+	}
+
 	addedByOrg := map[string]*made{}
 	addedTo := func(orgID string) *made {
 		if addedByOrg[orgID] == nil {

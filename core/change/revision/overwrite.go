@@ -45,7 +45,7 @@ func storedDiff(r state.Reader, orgID, id string) (Diff, bool) {
 		return Diff{}, false
 	}
 
-	return LoadDiff(r, orgID, row.Before, row.After), true
+	return PeekDiff(r, row), true
 }
 
 // isKept reports whether everything that own has changed in a row is the same after a later diff of that row.

@@ -90,6 +90,8 @@ func promotedRows(r state.Reader, track *model.TrackRow, omitted []Diff) Diff {
 	// A row that is not as an omitted revision has left it was edited directly afterward, and keeps that value.
 	rows := direct.Before
 	for _, diff := range slices.Backward(omitted) {
+		// Read a copy, or omitted would keep the applications of all these revisions in memory.
+		diff = diff.Only(r, diff.Before.Has)
 		target := state.Overlay(released, withLiveParts, rows)
 		earlier := subset(r, diff.Before, func(name state.RowName) bool { return diff.isCurrent(target, name) })
 		earlier.Merge(rows)
@@ -131,7 +133,7 @@ func (p Promotion) CheckKeepsHotfixes(r state.Reader, source string, override []
 	index := NewIndex(state.Committed(r), p.Diff.OrgID)
 	for _, hotfix := range p.Hotfixes {
 		number := index.Number(hotfix.ID)
-		fix := LoadDiff(r, hotfix.OrgID, hotfix.Before, hotfix.After)
+		fix := PeekDiff(r, hotfix)
 		parts := replacedParts(r, p.Diff, fix)
 		if len(parts) == 0 || slices.Contains(override, number) || p.deliversMerge(r, hotfix) {
 			continue

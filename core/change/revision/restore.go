@@ -198,7 +198,7 @@ func laterRevisions(r state.Reader, diff Diff, name state.RowName) string {
 			continue
 		}
 
-		later := LoadDiff(r, diff.OrgID, row.Before, row.After)
+		later := PeekDiff(r, row)
 		if !later.Before.Has(name) {
 			continue
 		}

@@ -39,7 +39,7 @@ func PlanReturn(r state.Reader, orgID string, track model.TrackID, at time.Time)
 		case row.Track != track || row.Canceled || row.Withdraws:
 		case isLater:
 			back.Undoes = append(back.Undoes, row)
-			back.Diff = LoadDiff(r, orgID, row.Before, row.After).Then(back.Diff)
+			back.Diff = PeekDiff(r, row).Then(back.Diff)
 		case back.Number == 0:
 			back.Number = number
 		}

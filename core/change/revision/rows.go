@@ -59,6 +59,17 @@ func LoadDiff(r state.Reader, orgID, before, after string) Diff {
 	return Diff{OrgID: orgID, Before: state.MustRowSet(r, orgID, before), After: state.MustRowSet(r, orgID, after)}
 }
 
+// PeekDiff returns the diff of a revision, for a loop over many revisions. With LoadDiff, a transaction would keep the
+// applications of all of them in memory.
+func PeekDiff(r state.Reader, row *model.RevisionRow) Diff {
+	committed := state.Committed(r)
+	if state.HasContent(committed, row.OrgID, row.Before) && state.HasContent(committed, row.OrgID, row.After) {
+		r = committed
+	}
+
+	return LoadDiff(r, row.OrgID, row.Before, row.After)
+}
+
 // Names returns the sorted names of the versioned rows.
 func (d Diff) Names() []state.RowName { return slices.DeleteFunc(d.Before.Names(), isBelonging) }
 
@@ -102,6 +113,10 @@ func (d Diff) row(r state.Reader, name state.RowName) state.Row {
 
 // HostOf returns the ID of the host that a row of the diff belongs to, or "" if the row is shared between hosts.
 func (d Diff) HostOf(r state.Reader, name state.RowName) string {
+	if name.Table == tableApplication { // reading the row would expand it
+		return ""
+	}
+
 	switch row := d.row(r, name).(type) {
 	case *model.HostRow:
 		return row.ID

@@ -44,9 +44,8 @@ func (d Diff) CheckNoUndo(tx *state.Tx, all []*model.RevisionRow, override []int
 			continue
 		}
 
-		// Read outside the transaction, which would keep the applications of all these revisions in memory.
 		state.Admit(r, d.OrgID)
-		undoneDiff := LoadDiff(tx.Before(), d.OrgID, undone.Before, undone.After)
+		undoneDiff := PeekDiff(r, undone)
 		restored, edits := restoredParts(r, d, undoneDiff, created, search)
 		if len(restored) == 0 {
 			continue

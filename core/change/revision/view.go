@@ -170,6 +170,35 @@ func versionsOf(r state.Reader, orgID string, track model.TrackID) []state.Reade
 	return versions
 }
 
+// OtherApplications returns the set of the versions of applications that tracks and unreleased revisions have, apart
+// from the latest ones. Equal versions appear once, because they share their memory.
+func OtherApplications(r state.Reader, orgID string) map[*model.ApplicationRow]bool {
+	var sets []*state.RowSet
+	for _, track := range ListTracks(r, orgID) {
+		sets = append(sets, heldRows(r, track.ID))
+	}
+
+	for _, u := range ListUnreleased(r, orgID) {
+		sets = append(sets, state.MustRowSet(r, orgID, u.Before), state.MustRowSet(r, orgID, u.After))
+	}
+
+	apps := map[*model.ApplicationRow]bool{}
+	for _, set := range sets {
+		for _, name := range set.Names() {
+			if name.Table != tableApplication {
+				continue
+			}
+
+			latest, _ := state.Get[model.ApplicationRow](r, name.Key)
+			if app, ok := set.Row(r, name).(*model.ApplicationRow); ok && app != latest {
+				apps[app] = true
+			}
+		}
+	}
+
+	return apps
+}
+
 // WithoutEachRollout returns, for each track and each of its open rollouts, the state of a host that has had its turn
 // in all the other open rollouts.
 func WithoutEachRollout(r state.Reader, orgID string) (versions []state.Reader) {
