@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
@@ -21,8 +22,9 @@ func MissingSecrets(r revision.View, installation *model.InstallationRow) []mode
 		return nil
 	}
 
+	chain := sync.OnceValue(func() resolve.Chain { return resolve.ListedChain(r, lookup.OwnerOf(installation)) })
 	return slicesx.Filter(app.Document.Parameters, func(p model.Parameter) bool {
-		return p.Generate > 0 && resolve.ActiveSetting(r, resolve.ChainOf(r, lookup.OwnerOf(installation)), p.Key) == nil
+		return p.Generate > 0 && resolve.ActiveSetting(r, chain(), p.Key) == nil
 	})
 }
 

@@ -137,10 +137,14 @@ func (c Chain) generatedSetting(r state.Reader, key string) *model.SettingRow {
 	}
 
 	// The secret keeps its key when the application is renamed.
-	for _, row := range state.List[model.SettingRow](r, model.SettingsOf(c.HostID)) {
-		if _, base := model.SplitKey(row.Name); row.AppID == app.ID && base == key {
-			return row
+	if c.Listed == nil {
+		for _, row := range state.List[model.SettingRow](r, model.SettingsOf(c.HostID)) {
+			c.noteGenerated(row)
 		}
+	}
+
+	if row := c.generated[parameterID{app.ID, key}]; row != nil {
+		return row
 	}
 
 	if named == nil {
@@ -153,6 +157,24 @@ func (c Chain) generatedSetting(r state.Reader, key string) *model.SettingRow {
 	}
 
 	return named
+}
+
+// parameterID identifies a parameter, whatever the name of its application is.
+type parameterID struct{ appID, key string }
+
+// noteGenerated adds a setting to c.generated if it is the host's first generated secret for a parameter.
+func (c *Chain) noteGenerated(row *model.SettingRow) {
+	if row.AppID == "" || row.Owner.ID != c.HostID {
+		return
+	}
+
+	if c.generated == nil {
+		c.generated = map[parameterID]*model.SettingRow{}
+	}
+
+	_, key := model.SplitKey(row.Name)
+	id := parameterID{row.AppID, key}
+	c.generated[id] = cmp.Or(c.generated[id], row)
 }
 
 // GeneratedKey returns the key under which a host stores a new secret for a parameter of an application.

@@ -39,10 +39,11 @@ type Effective struct {
 // Chain lists the owners whose settings apply, nearest first (contract section 4.3).
 type Chain struct {
 	Owners    []model.Owner
-	HostID    string                       // the host's id, or "" if the chain starts above the host level
-	Templated model.TemplatedRow           // its parameters apply; may be nil
-	Listed    map[string]*model.SettingRow // all settings of the owners by row key; nil: they are read one by one
-	roles     []*model.RoleRow             // by priority; nil unless they may have settings for the application
+	HostID    string                            // the host's id, or "" if the chain starts above the host level
+	Templated model.TemplatedRow                // its parameters apply; may be nil
+	Listed    map[string]*model.SettingRow      // all settings of the owners by row key; nil: they are read one by one
+	generated map[parameterID]*model.SettingRow // the generated secrets in Listed
+	roles     []*model.RoleRow                  // by priority; nil unless they may have settings for the application
 
 	secretKeys  func() map[string]*model.Secrecy // what the organization's parameters mark as secret
 	isForDriver bool                             // the values go to a platform's driver
@@ -61,6 +62,7 @@ func ListedChain(r state.Reader, o model.Owner) Chain {
 	for _, owner := range c.Owners {
 		for _, s := range state.List[model.SettingRow](r, model.SettingsOf(owner.ID)) {
 			c.Listed[s.Key()] = s
+			c.noteGenerated(s)
 			needsRoles = needsRoles || s.IsForOneApplication()
 		}
 	}
