@@ -216,7 +216,10 @@ func putPacked(tx *Tx, c newContent) error {
 }
 
 // contentsError means that a transaction adds more contents than fit one commit. Run stores them first.
-type contentsError struct{ contents []newContent }
+type contentsError struct {
+	contents []newContent
+	limit    int // of the commit, in bytes
+}
 
 func (e *contentsError) Error() string {
 	return fmt.Sprintf("%d contents do not fit into one commit", len(e.contents))

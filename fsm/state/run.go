@@ -90,7 +90,7 @@ func (r *run) loop(ctx context.Context) (uint64, error) {
 		switch {
 		// New file contents make the commit too large. Store them separately, and run fn again.
 		case errors.As(err, &tooMany):
-			err = r.storeContents(ctx, tooMany.contents)
+			err = r.storeContents(ctx, tooMany)
 		case errors.Is(err, errNoClusterKey):
 			err = r.awaitClusterKey(ctx)
 		case err != nil || c == nil:
@@ -154,14 +154,17 @@ func (r *run) propose(ctx context.Context, c *Commit) (Result, error) {
 }
 
 // maxStored limits how often a run may store contents in separate commits and try again. Once is normally enough,
-// because each attempt adds the same contents unless concurrent writes change its input.
+// because each attempt adds the same contents unless concurrent writes change its input. Contents with new IDs or
+// generated secrets differ in every attempt, so they must fit into the commit itself.
 const maxStored = 10
 
 // storeContents stores contents that do not fit into one commit with the transaction.
-func (r *run) storeContents(ctx context.Context, contents []newContent) error {
+func (r *run) storeContents(ctx context.Context, tooMany *contentsError) error {
 	r.stored++
 	if r.stored > maxStored {
-		return tooBusy(fmt.Errorf("new contents in each of %d attempts", maxStored))
+		return model.Errorf(model.TooLarge,
+			"with its history and files, this changes more than the maximum of %d bytes at once: split the change",
+			tooMany.limit)
 	}
 
 	if r.lockedKey != "" { // the other commits may need it
@@ -169,7 +172,7 @@ func (r *run) storeContents(ctx context.Context, contents []newContent) error {
 		r.lockedKey = ""
 	}
 
-	if err := storeContents(ctx, (*contentRun)(r), contents); err != nil {
+	if err := storeContents(ctx, (*contentRun)(r), tooMany.contents); err != nil {
 		return err
 	}
 

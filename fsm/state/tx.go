@@ -241,7 +241,7 @@ func (tx *Tx) assemble() (*Commit, error) {
 	}
 
 	if size > limit && !tx.dryRun {
-		return nil, &contentsError{tx.contents}
+		return nil, &contentsError{tx.contents, limit}
 	}
 
 	// The paths in events are optional, and get only the space that is left.
