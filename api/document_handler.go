@@ -372,12 +372,13 @@ func packagesOf(c *call, r state.Reader, hostID, pattern string) (found []patch.
 	security := c.query.Get("security") == "true"
 	if security || c.query.Get("updates") == "true" {
 		return slices.DeleteFunc(inventory.UpdatesAt(r, hostID, r.Now()).Packages, func(p patch.Update) bool {
+			state.StopIfDone(c.req.Context())
 			matches, _ := path.Match(pattern, p.Name) // the caller has checked the pattern
 			return !matches || (security && !p.Security && !p.Unfinished)
 		})
 	}
 
-	for name, installed := range inventory.PackagesOf(r, hostID).Matching(pattern).All() {
+	for name, installed := range inventory.PackagesOf(r, hostID).Matching(c.req.Context(), pattern).All() {
 		found = append(found, patch.Update{Name: name, Installed: installed})
 	}
 

@@ -3,6 +3,7 @@ package inventory
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -110,10 +111,12 @@ func (p Packages) search(name string) (int, bool) {
 	})
 }
 
-// Matching returns the packages whose names match a pattern of path.Match.
-func (p Packages) Matching(pattern string) (found Packages) {
+// Matching returns the packages whose names match a pattern of path.Match. Long names and patterns can take
+// seconds, so it calls state.StopIfDone with ctx for each name.
+func (p Packages) Matching(ctx context.Context, pattern string) (found Packages) {
 	prefix := pattern[:strings.IndexAny(pattern+"*", `*?[\`)]
 	for i, _ := p.search(prefix); i < len(p) && strings.HasPrefix(p[i].Value().name, prefix); i++ {
+		state.StopIfDone(ctx)
 		if ok, _ := path.Match(pattern, p[i].Value().name); ok {
 			found = append(found, p[i])
 		}
