@@ -96,6 +96,8 @@ type RolloutRow struct {
 	Replaces   string `json:"replaces,omitempty"` // id of the rollout that it corrects or reverts
 	Reverts    bool   `json:"reverts,omitempty"`
 	ReplacedBy string `json:"replacedBy,omitempty"`
+	// Inherits has the IDs of the replaced rollouts whose failures it answers for, until a user accepts them.
+	Inherits []string `json:"inherits,omitempty"`
 
 	Active    bool         `json:"active,omitempty"`    // the leader has work to do for it
 	Halt      RolloutState `json:"halt,omitempty"`      // paused, stopped, or canceled while hosts remain
@@ -225,6 +227,12 @@ type RolloutHostRow struct {
 	Unreleased bool `json:"unreleased,omitempty"`
 	// Failing says whether the host was failing unreleased revisions before its turn.
 	Failing Failing `json:"failing,omitempty"`
+	// FailedWith has the digests of the targets (plan.Target) with which the host has failed, even if it passed later.
+	FailedWith []string `json:"failedWith,omitempty"`
+	// PassedWith is the digest of the target with which the host has succeeded after a failure, or "".
+	PassedWith string `json:"passedWith,omitempty"`
+	// Lost is set if the host went silent during its turn, and was retired before it answered.
+	Lost bool `json:"lost,omitempty"`
 
 	// Order is set if the rollout is ordered and the host has roles or leaves host lists.
 	Order *HostOrder `json:"order,omitempty"`
@@ -438,6 +446,8 @@ const (
 	StopFailure   StopCause = ""          // a host or an earlier rollout has failed
 	StopUnlisting StopCause = "unlisting" // a leaving host is still in use
 	StopPlan      StopCause = "plan"      // a host no longer matches the reviewed plan
+	StopUntried   StopCause = "untried"   // hosts would receive values that have failed, and that no host has passed
+	StopLostHosts StopCause = "lost"      // more than one host went silent during its turn, and was retired
 )
 
 // Stop stops the rollout. reason explains the cause to users.
@@ -450,4 +460,9 @@ func (r *RolloutRow) Stop(cause StopCause, reason string) {
 // StoppedBy reports whether the rollout is stopped, and for this cause.
 func (r *RolloutRow) StoppedBy(cause StopCause) bool {
 	return r.Halt == RolloutStopped && r.StopCause == cause
+}
+
+// NeedsDecision reports whether the rollout is stopped because its change may be harmful, which a retry can't disprove.
+func (r *RolloutRow) NeedsDecision() bool {
+	return r.StoppedBy(StopUntried) || r.StoppedBy(StopLostHosts)
 }

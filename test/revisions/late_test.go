@@ -350,7 +350,7 @@ func TestStoppedRolloutNoticesThatAnotherRevisionHasRepairedItsCanary(t *testing
 		value      string
 		wantReason string
 	}{
-		"repaired":      {"v2", "its failed hosts are repaired: resume it"},
+		"only in Prod":  {"v2", untriedReason},
 		"still failing": {bad + "2", "the canary failed"},
 		"fails check":   {sick, "the canary failed"},
 	} {
@@ -372,6 +372,7 @@ func TestRolloutWithARepairedCanarySucceedsAfterAResume(t *testing.T) {
 	s.do(set(org, "x", bad))
 	id := s.do(setTemplate("web", "T2 ${x}").with("canary=p1"))
 	s.do(set(org, "x", "x1"))
+	s.expectStopped(id, "its failed hosts are repaired: resume it")
 	s.do(control(id, "resume"))
 	s.expectFile("web", "T2 x1", s.machines...)
 	s.expectState(id, model.RolloutSucceeded)

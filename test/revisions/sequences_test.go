@@ -214,12 +214,10 @@ func TestJoinStaysStoppedIfTheFailedHostIsGone(t *testing.T) {
 	s := newShop(t)
 	s.do(site(set(prod, "v", bad), setTemplate("motd", "M2")).with("canary=p1"))
 	s.decommission(s.p1)
-	s.do(setTemplate("motd", "M3"))
-	id := s.do(set(prod, "v", "v2"))
-	s.expectState(id, model.RolloutStopped)
-	s.expectNever(bad, s.machines...)
+	s.expectState(s.do(setTemplate("motd", "M3")), model.RolloutStopped)
 
-	s.do(control(id, "resume"))
+	s.do(set(prod, "v", "v2"))
+	s.expectNever(bad, s.machines...)
 	s.expectFile("web", "T1 v2 w1", s.p2, s.p3)
 }
 

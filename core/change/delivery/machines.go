@@ -6,6 +6,7 @@ import (
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/instances"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -134,6 +135,10 @@ func DeleteMachine(tx *state.Tx, orgID, hostID string) error {
 			"with muster machine forget --operation %s", work.Name, machine.ID)
 	}
 
+	if err := markLost(tx, orgID, hostID); err != nil {
+		return err
+	}
+
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(hostID)) {
 		order, _ := state.Edit[model.Order](tx, id)
 		if err := agents.CloseOrder(tx, order, model.OutcomeInterrupted,
@@ -160,6 +165,33 @@ func DeleteMachine(tx *state.Tx, orgID, hostID string) error {
 
 	instances.DeleteRows(tx, hostID)
 	return instances.CancelStage(tx, machine)
+}
+
+// markLost sets Lost in the turns during which a host has gone silent, before its machine is deleted. A host that has
+// already failed in a rollout is not merely silent.
+func markLost(tx *state.Tx, orgID, hostID string) error {
+	r := tx.Untracked()
+	if presence, known := lookup.PresenceOf(r, hostID); !known || presence.Up {
+		return nil
+	}
+
+	for _, ro := range state.List[model.RolloutRow](r, model.ActiveRolloutsOf(orgID)) {
+		if ro.Action != nil || !ro.InWaves() {
+			continue
+		}
+
+		row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(ro.Key(), hostID))
+		if !ok || row.State != model.RolloutRunning || len(row.FailedWith) > 0 {
+			continue
+		}
+
+		row.Lost = true
+		if err := state.Put(tx, row); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // SetProperties merges props into the properties of a host's machine, which are values that describe it, such as IP

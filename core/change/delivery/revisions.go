@@ -296,20 +296,18 @@ func (w *write) hold(
 
 	ro.Revisions = u.Revisions
 	ro.Unreleased = true
-	if err := joinRollouts(tx, ro, others, diff, hosts); err != nil {
+	if err := joinRollouts(tx, ro, others, hosts); err != nil {
 		return err
 	}
 
 	return ListHosts(tx, ro, hosts)
 }
 
-// joinRollouts makes ro, which delivers diff to the hosts with some IDs, take the place of other rollouts.
-func joinRollouts(
-	tx *state.Tx, ro *model.RolloutRow, others []*model.UnreleasedRow, diff revision.Diff, hosts []string,
-) error {
+// joinRollouts makes ro, which has the hosts with some IDs, take the place of other rollouts.
+func joinRollouts(tx *state.Tx, ro *model.RolloutRow, others []*model.UnreleasedRow, hosts []string) error {
 	for _, other := range others {
-		if ro.Halt == "" && mustStayStopped(tx.Untracked(), ro, other, diff) {
-			tryOnNewMachine(tx.Untracked(), ro, other, hosts)
+		if other.Open {
+			ro.Waves.Canary = cmp.Or(rebuiltHost(tx.Untracked(), other, hosts), ro.Waves.Canary)
 		}
 
 		if err := replaceRollout(tx, ro, other, len(hosts)); err != nil {
@@ -320,37 +318,16 @@ func joinRollouts(
 	return nil
 }
 
-// tryOnNewMachine lets a host that has failed the rollout of other, and was rebuilt afterward, be the canary of ro. If
-// hosts has no such host, it stops ro.
-func tryOnNewMachine(r state.Reader, ro *model.RolloutRow, other *model.UnreleasedRow, hosts []string) {
-	for _, row := range state.List[model.RolloutHostRow](r, model.FailedHostsOf(other.Key())) {
-		if !slices.Contains(revision.PositionOf(r, row.HostID), other.Rollout) && slices.Contains(hosts, row.HostID) {
-			ro.Waves.Canary = row.HostID
-			return
+// rebuiltHost returns one of hosts that has failed the rollout of u and was rebuilt afterward, or "". It has lost the
+// revisions, so it would not go first like the other failed hosts.
+func rebuiltHost(r state.Reader, u *model.UnreleasedRow, hosts []string) string {
+	for _, row := range state.List[model.RolloutHostRow](r, model.FailedHostsOf(u.Key())) {
+		if !slices.Contains(revision.PositionOf(r, row.HostID), u.Rollout) && slices.Contains(hosts, row.HostID) {
+			return row.HostID
 		}
 	}
 
-	ro.Stop(model.StopFailure, "it has joined a stopped rollout, and no host that failed there is left to try it")
-}
-
-// mustStayStopped reports whether ro, by joining the rollout of other, would send the values that have stopped it to a
-// healthy host. Normally the failed hosts go first, but they may have lost their machines. That is harmless only if the
-// joining diff replaces all the values.
-func mustStayStopped(r state.Reader, ro *model.RolloutRow, other *model.UnreleasedRow, diff revision.Diff) bool {
-	old, ok := state.Get[model.RolloutRow](r, other.Key())
-	if !ok || !other.Open || old.Halt != model.RolloutStopped {
-		return false
-	}
-
-	isKept := func(name state.RowName) bool { return !diff.Before.Has(name) }
-	if !slices.ContainsFunc(revision.LoadDiff(r, other.OrgID, other.Before, other.After).Names(), isKept) {
-		return false
-	}
-
-	rows := state.List[model.RolloutHostRow](r, model.ObjectsOf(other.Key()))
-	return !slices.ContainsFunc(rows, func(row *model.RolloutHostRow) bool {
-		return row.State == model.RolloutFailed && HasMachine(r, row.HostID) && HasFailedReplaced(r, ro, row.HostID)
-	})
+	return ""
 }
 
 // replaceRollout makes ro keep the limits of the rollout of other, and take its place if it is open.
@@ -363,6 +340,7 @@ func replaceRollout(tx *state.Tx, ro *model.RolloutRow, other *model.UnreleasedR
 	// Going back from a canceled revision restores a proven state, and an emergency must not wait for a check.
 	if other.Open || (!ro.Reverts && !ro.Clearance.Emergency) {
 		keepLimits(tx.Untracked(), ro, old, hosts)
+		ro.Inherits = model.Union(ro.Inherits, old.Inherits, []string{old.ID})
 	}
 
 	if !other.Open {

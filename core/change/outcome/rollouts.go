@@ -56,7 +56,8 @@ func (j *judge) judgeProgress(
 	p model.RolloutProgress, hostsIn func(model.RolloutState) []model.RolloutHost, retry string,
 ) {
 	j.result.Rollouts = append(j.result.Rollouts, p)
-	if !slices.Contains(p.Actions, rollout.VerbRetry) {
+	decision := j.decisionCommand(p.ID)
+	if !slices.Contains(p.Actions, rollout.VerbRetry) || decision != "" {
 		retry = ""
 	}
 
@@ -94,11 +95,11 @@ func (j *judge) judgeProgress(
 				j.add(j.blockedCause(p.ID, p.State, h), h.Reason, fullName(h))
 			}
 		}
-	case p.Failed > 0:
+	case p.Failed > 0 && decision == "":
 	case p.State == model.RolloutReverted:
 		j.add(failed("rollout "+p.ID+" was reverted", ""), "")
 	case p.State == model.RolloutStopped:
-		j.add(failed("the rollout has not reached all its hosts", "muster rollout resume "+p.ID), p.Reason)
+		j.add(failed("the rollout has not reached all its hosts", cmp.Or(decision, "muster rollout resume "+p.ID)), p.Reason)
 	case p.State != model.RolloutSucceeded || p.Counts.Canceled > 0:
 		j.add(failed("the rollout has not reached all its hosts", ""), p.Reason)
 	}
@@ -191,7 +192,7 @@ func (j *judge) judgeOpenRollout(open rollout.Unfinished) {
 	if _, err := j.Get(open.ID); err != nil {
 		j.addHidden(c.state, "muster status")
 	} else {
-		j.add(c, "")
+		j.add(c, open.Reason)
 	}
 }
 
@@ -212,8 +213,24 @@ func (j *judge) judgeWaitingHost(open rollout.Unfinished, h *host, waiting model
 	j.explained[h.Row.ID] = true
 }
 
-// continueCommand returns the command that continues a stopped rollout.
+// decisionCommand returns the safe next step for a rollout that a resume could turn into an outage, or "".
+func (j *judge) decisionCommand(id string) string {
+	switch ro, ok := state.Get[model.RolloutRow](j.State, model.RolloutKey(j.OrgID, id)); {
+	case !ok || !ro.NeedsDecision():
+		return ""
+	case len(ro.Revisions) == 0:
+		return "muster rollout show " + id
+	}
+
+	return "muster revert " + id
+}
+
+// continueCommand returns the command that leads out of a rollout's stop.
 func (j *judge) continueCommand(open rollout.Unfinished) string {
+	if command := j.decisionCommand(open.ID); command != "" {
+		return command
+	}
+
 	isRepaired := open.HasRecovered && (open.Site != "" || j.originOf(open.Key()).IsPromotion)
 	if isRepaired || state.Any[model.RolloutHostRow](j.State, model.FailedHostsOf(open.Key())) {
 		return j.retryCommand(open.RolloutRow)

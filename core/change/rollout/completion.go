@@ -203,7 +203,7 @@ func (v Viewer) ListUnfinished() (all []Unfinished) {
 			RolloutRow:   ro,
 			State:        s.state(),
 			IsBlocked:    v.isBlocked(s, s.holdingUp(v.State)),
-			HasRecovered: s.Halt == model.RolloutStopped && s.hasRecovered(v.State),
+			HasRecovered: s.Halt == model.RolloutStopped && !s.NeedsDecision() && s.isPastFailures(v.State),
 		}
 		rows := append(s.in(model.RolloutPending), s.in(model.RolloutRunning)...)
 		if open.IsBlocked {

@@ -289,6 +289,7 @@ func (s status) resume(tx *state.Tx, ro *model.RolloutRow) error {
 	// Resuming a rollout that stopped by itself accepts the failed and unreachable hosts so far.
 	if ro.Halt != model.RolloutPaused {
 		ro.Accepted = ro.Wave
+		ro.Inherits = nil
 		ro.SkipsStuck = ro.SkipsStuck || s.isStuck(tx.Before())
 		if err := s.stopWaitingForRecovery(tx); err != nil {
 			return err

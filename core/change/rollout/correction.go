@@ -81,34 +81,61 @@ func correctionsOf(r state.Reader, row *model.RolloutHostRow) (corrections []*mo
 // isRecovering reports whether a stopped rollout has yet to decide whether it continues after a retry.
 func (s status) isRecovering() bool { return s.Continues && s.Halt == model.RolloutStopped }
 
-// hasRecovered reports whether the hosts that have stopped a rollout have succeeded after all, in a way that speaks for
-// the remaining hosts too.
-func (s status) hasRecovered(r state.Reader) bool {
-	// A rollout that is stopped from the start has joined the one in which the hosts have failed.
-	if joined, ok := state.Get[model.RolloutRow](r, model.RolloutKey(s.OrgID, s.Replaces)); ok && s.Wave == 0 {
-		return load(r, joined).hasRecovered(r)
-	}
-
-	isFailing := func(row *model.RolloutHostRow) bool {
+// hasFailingHosts reports whether hosts have failed in a way that keeps a stopped rollout from continuing.
+func (s status) hasFailingHosts() bool {
+	return slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
 		return row.State == model.RolloutFailed && row.Wave > s.Accepted && row.Failing != model.FailingOther
-	}
-	passed := s.where(func(row *model.RolloutHostRow) bool {
-		return row.State == model.RolloutSucceeded && row.Wave == s.Wave
 	})
-
-	return len(passed) > 0 && !slices.ContainsFunc(s.rows, isFailing) &&
-		!slices.ContainsFunc(passed, func(row *model.RolloutHostRow) bool { return hasWorkaround(r, row) })
 }
 
-// hasWorkaround reports whether someone has edited a host's own settings by hand after its change in a rollout. They
-// may hide the value that has failed.
-func hasWorkaround(r state.Reader, row *model.RolloutHostRow) bool {
-	isOwn := func(owner model.Owner) bool {
-		return owner.Level == model.LevelHost || owner.Level == model.LevelContext
+// isPastFailures reports whether the hosts that have stopped a rollout have succeeded after all, or can be replaced by
+// other hosts. Only the evidence says whether that is safe for the remaining hosts.
+func (s status) isPastFailures(r state.Reader) bool {
+	if s.hasFailingHosts() {
+		return false
 	}
-	return slices.ContainsFunc(correctionsOf(r, row), func(ro *model.RolloutRow) bool {
-		return ro.Site == "" && (ro.Edit == nil || slices.ContainsFunc(ro.Edit.Owners, isOwn))
+
+	hasPassed := slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
+		return row.State == model.RolloutSucceeded && row.Wave == s.Wave
 	})
+	return hasPassed || (s.has(model.RolloutPending) && s.evidence(r).hasDoubts())
+}
+
+// hasNewValues reports whether a host that has recovered in a stopped rollout has since applied other values, for
+// example because its exception was removed. It vouches for them only after it has passed the rollout's checks again.
+func (s status) hasNewValues(r state.Reader, row *model.RolloutHostRow) bool {
+	if !s.StoppedBy(model.StopUntried) || row.State != model.RolloutSucceeded || row.PassedWith == "" {
+		return false
+	}
+
+	isSettled := agents.FirstOpen(r, row.HostID) == nil && s.hasTarget(r, row) && !hasFailures(r, row.HostID)
+	return isSettled && row.Wave > s.Accepted && agents.Baseline(r, row.HostID) != row.PassedWith
+}
+
+// lostHosts returns the hosts that went silent during their turn, and were retired.
+func (s status) lostHosts() []*model.RolloutHostRow {
+	return s.where(func(row *model.RolloutHostRow) bool { return row.Lost })
+}
+
+// hasUnacceptedLoss reports whether a host was lost since a user last resumed the rollout.
+func (s status) hasUnacceptedLoss() bool {
+	return slices.ContainsFunc(s.lostHosts(), func(row *model.RolloutHostRow) bool { return row.Wave > s.Accepted })
+}
+
+// excusable returns the lost host that need not count as failed, because other hosts try the change in its place. Only
+// one is excused, or a change that cuts hosts off would go through all of them.
+func (s status) excusable() []*model.RolloutHostRow {
+	lost := s.lostHosts()
+	hasOthers := s.has(model.RolloutPending) || s.has(model.RolloutSucceeded)
+	if len(lost) != 1 || lost[0].State == model.RolloutSkipped || !hasOthers {
+		return nil
+	}
+
+	return lost
+}
+
+func excuse(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
+	return skipHost(tx, row, needless("it went silent during its turn, and was retired"))
 }
 
 // followsAnother reports whether a rollout has to wait for one in its After list.
@@ -178,6 +205,15 @@ func repairsOf(r state.Reader, row *model.RolloutHostRow) (repairs []*model.Chan
 // sharesApplication returns a function that reports whether a change has an application in common with a host's changes
 // in a rollout.
 func sharesApplication(r state.Reader, row *model.RolloutHostRow) func(*model.Change) bool {
+	applications := changedApplications(r, row)
+	isShared := func(task model.Task) bool { return applications[task.AppID] }
+	return func(change *model.Change) bool {
+		return slices.ContainsFunc(lookup.WithTasks(r, change).Tasks, isShared)
+	}
+}
+
+// changedApplications returns the set of the IDs of the applications in a host's changes in a rollout.
+func changedApplications(r state.Reader, row *model.RolloutHostRow) map[string]bool {
 	applications := map[string]bool{}
 	for _, change := range agents.ChangesOf(r, row) {
 		for _, task := range lookup.WithTasks(r, change).Tasks {
@@ -185,17 +221,18 @@ func sharesApplication(r state.Reader, row *model.RolloutHostRow) func(*model.Ch
 		}
 	}
 
-	isShared := func(task model.Task) bool { return applications[task.AppID] }
-	return func(change *model.Change) bool {
-		return slices.ContainsFunc(lookup.WithTasks(r, change).Tasks, isShared)
-	}
+	return applications
 }
 
-// isCorrected reports whether a stopped, released rollout may continue by itself: all its failed hosts have succeeded,
-// and the remaining hosts would receive every repair that this took.
-func (s status) isCorrected(r state.Reader) bool {
-	if s.Halt != model.RolloutStopped || !s.isReleased() || s.has(model.RolloutFailed) ||
-		slices.ContainsFunc(s.rows, s.retries) {
+// isAskedToContinue reports whether a stopped rollout may continue now, if that is safe. Someone must have asked for
+// the remaining hosts to change. Otherwise a timer or a drift correction could start them days later.
+func (s status) isAskedToContinue(r state.Reader) bool {
+	if s.Continues || !s.has(model.RolloutPending) {
+		return true
+	}
+
+	// A correction cannot join a released rollout, so it waits behind it.
+	if !s.isReleased() {
 		return false
 	}
 
@@ -204,22 +241,21 @@ func (s status) isCorrected(r state.Reader) bool {
 	for _, row := range s.where(func(row *model.RolloutHostRow) bool { return row.Wave == s.Wave }) {
 		for _, repair := range repairsOf(r, row) {
 			if !repair.Ended.After(row.Ended) {
-				corrections = model.Union(corrections, []string{repair.Rollout}, repair.OtherRollouts)
+				corrections = model.Union(corrections, repair.Rollouts())
 			}
 		}
 	}
 
-	isPartial := func(key string) bool { return !s.sharesRemainingHosts(r, key) }
-	return len(corrections) > 0 && !slices.ContainsFunc(corrections, isPartial)
+	return slices.ContainsFunc(corrections, func(key string) bool { return s.isAwaitedBy(r, key) })
 }
 
-// sharesRemainingHosts reports whether the rollout with a key has released revisions that are waiting for all pending
+// isAwaitedBy reports whether the rollout with a key has released revisions that are waiting for all pending
 // hosts of s. Its request has then passed the permissions and gates of those hosts.
-func (s status) sharesRemainingHosts(r state.Reader, key string) bool {
+func (s status) isAwaitedBy(r state.Reader, key string) bool {
 	other, ok := state.Get[model.RolloutRow](r, key)
 	switch {
 	case ok && other.Outcome == model.RolloutReplaced:
-		return s.sharesRemainingHosts(r, model.RolloutKey(other.OrgID, other.ReplacedBy))
+		return s.isAwaitedBy(r, model.RolloutKey(other.OrgID, other.ReplacedBy))
 	case !ok || !(status{RolloutRow: other}).isReleased() || isPlanning(r, other):
 		return false
 	}

@@ -338,6 +338,8 @@ func (v Viewer) openReason(all, s status, current model.RolloutState) string {
 		return "canceled: hosts that have begun finish first"
 	case current == model.RolloutStopped && s.StoppedBy(model.StopUnlisting):
 		return s.Reason + ": repair it, or resume the rollout to continue anyway"
+	case current == model.RolloutStopped && s.NeedsDecision():
+		return s.Reason
 	case current == model.RolloutStopped && s.Wave > 0 && !all.has(model.RolloutFailed) && !s.StoppedBy(model.StopPlan):
 		return "its failed hosts are repaired: resume it"
 	case current == model.RolloutStopped || current == model.RolloutPaused:

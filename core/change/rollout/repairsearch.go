@@ -148,7 +148,12 @@ func (p *Repairs) leave(host *model.HostRow, reason string) {
 func (p *Repairs) addRetry(s status) {
 	failed := s.in(model.RolloutFailed)
 	needsDecision := func(row *model.RolloutHostRow) bool { return plan.HostDecisionReason(p.State, row.HostID) != "" }
-	if slices.ContainsFunc(failed, needsDecision) || (len(failed) == 0 && (s.Continues || !s.hasRecovered(p.State))) {
+	if slices.ContainsFunc(failed, needsDecision) || (len(failed) == 0 && (s.Continues || !s.isPastFailures(p.State))) {
+		return
+	}
+
+	// Only the request's edits could change what no host has passed.
+	if s.StoppedBy(model.StopLostHosts) || (s.StoppedBy(model.StopUntried) && p.Edits == nil) {
 		return
 	}
 

@@ -25,7 +25,8 @@ func newOtherBatches(r state.Reader, ro *model.RolloutRow) otherBatches {
 // of them.
 func (o otherBatches) admit(row *model.RolloutHostRow, gates pacer) bool {
 	batches := o.of(row)
-	if slices.ContainsFunc(batches, func(b *batch) bool { return !b.hasRoom(row) }) || !gates.take(row) {
+	if slices.ContainsFunc(batches, func(b *batch) bool { return !b.hasRoom(row) || !b.isSafeFor(row) }) ||
+		!gates.take(row) {
 		return false
 	}
 
@@ -34,6 +35,12 @@ func (o otherBatches) admit(row *model.RolloutHostRow, gates pacer) bool {
 	}
 
 	return true
+}
+
+// isSafeFor reports whether the failures of the batch's rollout let another rollout start a host now.
+func (b *batch) isSafeFor(row *model.RolloutHostRow) bool {
+	result := b.evidence.verdictOn(row)
+	return result == vouched || (result == unproven && len(b.taken) == 0)
 }
 
 // of returns the batches of other rollouts in which a host's turn would take a place.
@@ -63,6 +70,7 @@ func (o otherBatches) of(row *model.RolloutHostRow) (batches []*batch) {
 func (s status) currentBatch(r state.Reader) *batch {
 	b := s.newBatch(s.where(func(row *model.RolloutHostRow) bool { return s.isProgressing(r, row) }))
 	b.isClosed = s.dueStop(r) != nil
+	b.evidence = s.evidence(r)
 	return b
 }
 

@@ -21,9 +21,7 @@ import (
 func (w World) nextUnreleased(r state.Reader, s status) step {
 	ro := *s.RolloutRow
 	if reason := w.ownerReason(r, s); reason != "" && ro.Halt == "" {
-		ro.Halt = model.RolloutPaused
-		ro.Reason = reason + ": resume the rollout to become its owner, or cancel it"
-		return step{rollout: &ro}
+		return s.pause(reason + ": resume the rollout to become its owner, or cancel it")
 	}
 
 	ro.Windows = slices.DeleteFunc(slices.Clone(ro.Windows), func(id string) bool {
@@ -41,6 +39,10 @@ func (w World) nextUnreleased(r state.Reader, s status) step {
 	hasWork := len(s.awaited(r))+len(s.recovering()) > 0 || slices.ContainsFunc(s.in(model.RolloutPending), isReachable)
 	if ro.Halt != "" || hasWork {
 		return step{}
+	}
+
+	if s.evidence(r).barsRollout() {
+		return s.stop(model.StopUntried, untriedReason)
 	}
 
 	return step{rollout: &ro, finish: s.finish}
@@ -87,7 +89,7 @@ func (s status) finish(found []string) func(*state.Tx, *model.RolloutRow) error 
 		return nil
 	case s.has(model.RolloutSucceeded):
 		return delivery.Release
-	case (s.has(model.RolloutFailed) || s.has(model.RolloutCanceled)) && !isUntried:
+	case (s.has(model.RolloutFailed) || s.has(model.RolloutCanceled) || s.hasUnacceptedLoss()) && !isUntried:
 		return stopWithoutSuccess
 	case isUntried:
 		return nil

@@ -50,69 +50,135 @@ func (w World) next(r state.Reader, s status) step {
 	return work
 }
 
-// nextWork decides the next step of a rollout, apart from starting health checks. It only reads. Hosts whose platform
-// driver or execution has finished come first, even if the rollout is paused. After that, it continues workflows,
-// cleans up after a restore or a cancellation, marks a finished rollout as inactive, or starts more hosts.
+// nextWork decides the next step of a rollout, apart from starting health checks. It only reads. The turns that have
+// started come first, and new turns start only if nothing else is left to do.
 func (w World) nextWork(r state.Reader, s status) step {
+	if next, ok := s.collectResults(r); ok {
+		return next
+	}
+
+	if s.Halt == "" && s.hasLostApprover(r) {
+		return s.pause("its approver no longer has the permissions for it: resume the rollout, which may need another " +
+			"approval, or cancel it")
+	}
+
+	if next, ok := w.continueTurns(r, s); ok {
+		return next
+	}
+
+	if next, ok := w.windDown(r, s); ok {
+		return next
+	}
+
+	if s.Halt == model.RolloutPaused || s.followsAnother(r) {
+		return step{} // wait
+	}
+
+	return w.startTurns(r, s)
+}
+
+// forHosts returns the step that calls each for some hosts of the rollout.
+func (s status) forHosts(
+	rows []*model.RolloutHostRow, each func(*state.Tx, *model.RolloutRow, *model.RolloutHostRow) error,
+) step {
+	return step{rollout: new(*s.RolloutRow), rows: rows, each: each}
+}
+
+// pause returns the step that pauses the rollout.
+func (s status) pause(reason string) step {
 	ro := *s.RolloutRow
-	if rows := s.where(func(row *model.RolloutHostRow) bool { return isDriverDone(r, row) }); len(rows) > 0 {
-		return step{rollout: &ro, rows: rows, each: endDriverWork}
+	ro.Halt = model.RolloutPaused
+	ro.Reason = reason
+	return step{rollout: &ro}
+}
+
+// stop returns the step that stops the rollout.
+func (s status) stop(cause model.StopCause, reason string) step {
+	ro := *s.RolloutRow
+	ro.Stop(cause, reason)
+	ro.Continues = false
+	return step{rollout: &ro}
+}
+
+// deactivate returns the step after which the Runner no longer looks at the rollout.
+func (s status) deactivate() step {
+	ro := *s.RolloutRow
+	ro.Active = false
+	ro.Halt = ""
+	ro.Reason = ""
+	ro.Plan = ""
+	return step{rollout: &ro}
+}
+
+// collectResults returns the step that records finished work, or false if there is none. A change records its own
+// result, but a platform's work on a machine and a health check don't.
+func (s status) collectResults(r state.Reader) (step, bool) {
+	machineDone := s.where(func(row *model.RolloutHostRow) bool { return isDriverDone(r, row) })
+	if len(machineDone) > 0 {
+		return s.forHosts(machineDone, endDriverWork), true
 	}
 
-	if rows := s.where(func(row *model.RolloutHostRow) bool { return isExecutionDone(r, row) }); len(rows) > 0 {
-		return step{rollout: &ro, rows: rows, each: afterCheck}
+	checkDone := s.where(func(row *model.RolloutHostRow) bool { return isExecutionDone(r, row) })
+	return s.forHosts(checkDone, afterCheck), len(checkDone) > 0
+}
+
+// continueTurns decides for the turns that have several parts, which are retirements and workflows. It returns false
+// if they need nothing now.
+func (w World) continueTurns(r state.Reader, s status) (step, bool) {
+	if retiring := s.dueRetirements(r); len(retiring) > 0 {
+		return s.forHosts(retiring, w.continueRetirement), true
 	}
 
-	if ro.Halt == "" && s.hasLostApprover(r) {
-		ro.Halt = model.RolloutPaused
-		ro.Reason = "its approver no longer has the permissions for it: resume the rollout, which may need another " +
-			"approval, or cancel it"
-		return step{rollout: &ro}
+	if s.Workflow != nil {
+		return w.nextOperation(r, s)
 	}
 
-	if rows := s.dueRetirements(r); len(rows) > 0 {
-		return step{rollout: &ro, rows: rows, each: w.continueRetirement}
-	}
+	return step{}, false
+}
 
-	// A step stores its rollout and calls its each function for its rows. The zero step means to wait.
-	if ro.Workflow != nil {
-		if next, decided := w.nextOperation(r, s); decided {
-			return next
-		}
-	}
-
+// windDown decides for a rollout that must not start any more turns. It returns false for any other rollout.
+func (w World) windDown(r state.Reader, s status) (step, bool) {
 	switch {
 	case s.restoredExecutions(r):
 		// The cluster was restored from a backup. Hosts that were pending in it may have run the command since, and a command
 		// must not run twice, so they fail.
-		return s.nextAfterRestore(r)
-	case ro.Halt == model.RolloutCanceled:
-		return w.cancellation(r, s)
+		return s.nextAfterRestore(r), true
+	case s.Halt == model.RolloutCanceled:
+		return w.cancellation(r, s), true
 	case !s.state().Open():
-		ro.Active = false
-		ro.Halt = ""
-		ro.Reason = ""
-		ro.Plan = ""
-		return step{rollout: &ro}
-	case ro.Halt == model.RolloutPaused, s.followsAnother(r):
-		return step{}
-	case ro.Unreleased:
+		return s.deactivate(), true
+	}
+
+	return step{}, false
+}
+
+// startTurns decides which hosts go next. The first three cases add their own way of ending to the waves.
+func (w World) startTurns(r state.Reader, s status) step {
+	switch {
+	case s.Unreleased: // revisions end with their release
 		return w.nextUnreleased(r, s)
-	case s.action.executes():
+	case s.action.executes(): // a command gives up on unreachable hosts after a while
 		return w.nextExecutions(r, s)
-	case s.isScheduled():
+	case s.isScheduled(): // a scheduled workflow ends at its deadline
 		return w.nextScheduled(r, s)
-	case ro.InWaves():
+	case s.InWaves():
 		return w.nextWave(r, s)
 	}
 
-	// Without waves, start every pending host that the maintenance windows and limits on concurrent hosts allow.
-	if rows := s.admitted(r, s.in(model.RolloutPending)); len(rows) > 0 && ro.Halt == "" {
-		ro.Concurrency = s.concurrency()
-		return step{rollout: &ro, rows: rows, each: w.startHost}
+	return w.startAll(r, s)
+}
+
+// startAll returns the step that starts every pending host that the maintenance windows and the limits on concurrent
+// hosts allow.
+func (w World) startAll(r state.Reader, s status) step {
+	rows := s.admitted(r, s.in(model.RolloutPending))
+	if len(rows) == 0 || s.Halt != "" {
+		return step{}
 	}
 
-	return step{}
+	next := s.forHosts(rows, w.startHost)
+	next.rollout.Concurrency = s.concurrency()
+	return next
 }
 
 // cancellation returns the step that withdraws the work of a canceled rollout that no agent has started. When none is
@@ -160,6 +226,10 @@ func (w World) nextWave(r state.Reader, s status) step {
 		return step{rollout: &ro, rows: rows, each: w.withdraw}
 	}
 
+	if rows := s.excusable(); len(rows) > 0 {
+		return s.forHosts(rows, excuse)
+	}
+
 	if next := s.stopOrContinue(r, due); next.rollout != nil {
 		return next
 	}
@@ -170,23 +240,37 @@ func (w World) nextWave(r state.Reader, s status) step {
 // stopOrContinue returns the step that stops a rollout between two waves, or that leads out of a stop, or the zero
 // step.
 func (s status) stopOrContinue(r state.Reader, due *stop) step {
-	ro := *s.RolloutRow
-	if repaired := s.where(func(row *model.RolloutHostRow) bool { return s.isRepaired(r, row) }); len(repaired) > 0 {
-		return step{rollout: &ro, rows: repaired, each: endWithoutWork}
+	repaired := s.where(func(row *model.RolloutHostRow) bool { return s.isRepaired(r, row) || s.hasNewValues(r, row) })
+	switch {
+	case len(repaired) > 0:
+		return s.forHosts(repaired, endWithoutWork)
+	case due != nil && s.Halt == "":
+		return s.stop(due.cause, due.reason)
+	case s.Halt != model.RolloutStopped || slices.ContainsFunc(s.rows, s.retries):
+		return step{}
 	}
 
-	// A retry gets one chance to continue the rollout. Otherwise a timer or a drift correction could do that days later.
-	isRetried := s.isRecovering() && !slices.ContainsFunc(s.rows, s.retries)
-	protectsNoHost := s.Halt == model.RolloutStopped && !s.has(model.RolloutPending)
-	mayContinue := isRetried || protectsNoHost
-	ro.Continues = false
+	return s.reviewStop(r, due)
+}
+
+// reviewStop returns the step that continues a stopped rollout or updates its reason, or the zero step.
+func (s status) reviewStop(r state.Reader, due *stop) step {
+	ro := *s.RolloutRow
+	ro.Continues = false // a retry gets one chance to continue the rollout
 	switch {
-	case due == nil && (s.isCorrected(r) || (mayContinue && s.hasRecovered(r))):
+	case due != nil && (s.StoppedBy(model.StopUntried) || due.cause == model.StopLostHosts):
+		ro.Stop(due.cause, due.reason)
+	case due != nil || !s.isPastFailures(r):
+	case s.evidence(r).barsRollout():
+		ro.Stop(model.StopUntried, untriedReason)
+	case s.isAskedToContinue(r):
 		ro.Halt = ""
 		ro.Reason = ""
-	case due != nil && ro.Halt == "":
-		ro.Stop(due.cause, due.reason)
-	case !isRetried:
+	case s.StoppedBy(model.StopUntried):
+		ro.Stop(model.StopFailure, "the values that failed are corrected: resume it")
+	}
+
+	if ro.Halt == s.Halt && ro.Reason == s.Reason && !s.Continues {
 		return step{}
 	}
 
@@ -201,8 +285,14 @@ func (w World) fillWave(r state.Reader, s status, wave []*model.RolloutHostRow, 
 		return step{}
 	}
 
+	// Judging a host means planning it, so don't judge many more than the step will start.
+	evidence := s.evidence(r)
+	if evidence.hasDoubts() {
+		free = min(free, commitRows)
+	}
+
 	rows := s.candidates(r, onlyRetries, free, wave)
-	if len(rows) == 0 {
+	if strictest, _ := evidence.judgeWave(rows); len(rows) == 0 || strictest != vouched {
 		return step{}
 	}
 
@@ -211,7 +301,7 @@ func (w World) fillWave(r state.Reader, s status, wave []*model.RolloutHostRow, 
 }
 
 // startWave returns a step that starts the next wave. The step waits if no host is ready, or if a related rollout is in
-// the middle of a wave.
+// the middle of a wave. After a failure, it starts one host or stops the rollout unless the wave is vouched for.
 func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
 	ro := *s.RolloutRow
 	rows := s.candidates(r, onlyRetries, len(s.rows), nil)
@@ -222,6 +312,20 @@ func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
 
 	if len(rows) == 0 || s.hasBusySibling(r, rows) {
 		return step{}
+	}
+
+	// There is no evidence yet while the failed hosts, and the hosts that they follow, are going first.
+	if len(s.recovering()) == 0 {
+		switch strictest, host := s.evidence(r).judgeWave(rows); strictest {
+		case barred:
+			return s.stop(model.StopUntried, untriedReason)
+		case unproven:
+			rows = []*model.RolloutHostRow{host}
+			if !s.isCanaryWaiting() && host.Failing != model.FailingOther {
+				ro.Waves.Canary = host.HostID // so that its failure stops the rollout, whatever the limit
+			}
+		case vouched:
+		}
 	}
 
 	ro.Wave++
@@ -271,15 +375,18 @@ func (s status) retriesBehindFailure(r state.Reader) []*model.RolloutHostRow {
 // needsCanary reports whether the next host must go alone, as the canary. Another host stands in for a canary that had
 // nothing to do. A host that is failing the rollout's revisions goes before the canary without taking its place.
 func (s status) needsCanary(next *model.RolloutHostRow) bool {
-	canaryWaits := slices.ContainsFunc(s.in(model.RolloutPending), func(row *model.RolloutHostRow) bool {
-		return row.HostID == s.Waves.Canary
-	})
-	if s.Waves.Canary == "" || (canaryWaits && next.HostID != s.Waves.Canary) {
+	if s.Waves.Canary == "" || (s.isCanaryWaiting() && next.HostID != s.Waves.Canary) {
 		return false
 	}
 
 	return !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
 		return row.Wave > 0 && row.State != model.RolloutCanceled
+	})
+}
+
+func (s status) isCanaryWaiting() bool {
+	return slices.ContainsFunc(s.in(model.RolloutPending), func(row *model.RolloutHostRow) bool {
+		return row.HostID == s.Waves.Canary
 	})
 }
 
@@ -351,8 +458,15 @@ type stop struct {
 	reason string
 }
 
+const lostHostsReason = "more than one host went silent during its turn, so the change may cut hosts off: " +
+	"revert it, or resume the rollout if they were shut down"
+
 // dueStop returns why no further wave may begin, or nil.
 func (s status) dueStop(r state.Reader) *stop {
+	if len(s.lostHosts()) > 1 && s.hasUnacceptedLoss() {
+		return &stop{cause: model.StopLostHosts, reason: lostHostsReason}
+	}
+
 	failed := s.where(func(row *model.RolloutHostRow) bool {
 		return row.State == model.RolloutFailed && row.Wave > s.Accepted && !s.retriesNow(r, row)
 	})
@@ -522,6 +636,7 @@ type batch struct {
 	s                   status
 	all, working, taken map[string]int // by group
 	isClosed            bool           // it takes no more hosts
+	evidence            *evidence      // only from currentBatch
 }
 
 // newBatch returns the batch that consists of the hosts in taken.

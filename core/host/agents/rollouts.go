@@ -315,6 +315,7 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 	row.Leaving = false
 	row.Reason = Truncate(reason, maxReason)
 	row.Ended = tx.Now()
+	recordTried(tx.Untracked(), row)
 
 	// A retry raises the rollout's Attempt, and runs the hosts that failed with a lower one.
 	if result == model.RolloutFailed {
@@ -328,6 +329,40 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 	}
 
 	return state.Put(tx, row)
+}
+
+// maxFailedTargets limits RolloutHostRow.FailedWith.
+const maxFailedTargets = 8
+
+// recordTried notes in the row of a host whose turn has ended with which target it has failed, or has passed after a
+// failure. An ordinary success records nothing, because the row would keep the host's old manifests for months.
+func recordTried(r state.Reader, row *model.RolloutHostRow) {
+	row.PassedWith = ""
+	hasFailedBefore := len(row.FailedWith) > 0 || row.Failing == model.FailingThis
+	switch {
+	case row.Wave == 0 || row.Turn != nil || row.Retirement != "":
+	case row.State == model.RolloutSucceeded && hasFailedBefore:
+		row.PassedWith = Baseline(r, row.HostID)
+	case row.State == model.RolloutFailed && len(row.Changes) > 0 && len(row.FailedWith) < maxFailedTargets:
+		if target := Baseline(r, row.HostID); target != "" {
+			row.FailedWith = model.Union(row.FailedWith, []string{target})
+		}
+	}
+}
+
+// Baseline returns the digest of the target that a host was last sent, or "" if it has no machine.
+func Baseline(r state.Reader, hostID string) string {
+	for _, change := range ByNumber(state.List[model.Change](r, model.OpenChangesOf(hostID))) {
+		if change.IsUnsentConfiguration() {
+			return change.From
+		}
+	}
+
+	if counter, ok := state.Get[model.ChangeCounter](r, hostID); ok {
+		return counter.Target
+	}
+
+	return ""
 }
 
 // endRetirementStep returns the state of a retiring host whose work has ended with a result. The host never succeeds

@@ -1,0 +1,109 @@
+package plan
+
+import (
+	"maps"
+
+	"github.com/muster-hq/muster/core/change/resolve"
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Values is a manifest in a form that can be compared between hosts. The zero value stands for an application that is
+// not installed. Two secrets are equal only if they come from the same write, so a comparison confirms no guess.
+type Values struct {
+	Version  string           // identifies the version of the application
+	Settings map[string]Value // the settings that the application uses, by key
+
+	machine string // the facts and host attributes that it reads, and the overrides of its services
+}
+
+// Value is the effective value of one setting.
+type Value struct {
+	Source state.RowName // the setting that applies
+
+	identity string
+	isOwn    bool // it is set on the host or its installation, or follows a property of a machine
+}
+
+// Equal reports whether two settings have the same value, wherever they are set.
+func (v Value) Equal(other Value) bool { return v.identity == other.identity }
+
+// Equal reports whether two hosts render an application from the same inputs.
+func (v Values) Equal(other Values) bool {
+	return v.HasSameSettings(other) && v.machine == other.machine
+}
+
+// HasSameSettings reports whether two hosts have the same version of an application, with the same settings.
+func (v Values) HasSameSettings(other Values) bool {
+	return v.Version == other.Version && maps.EqualFunc(v.Settings, other.Settings, Value.Equal)
+}
+
+// Resembles is like HasSameSettings, but ignores the settings for which each of the two hosts has its own value.
+func (v Values) Resembles(other Values) bool {
+	isAlike := func(a, b Value) bool { return a.Equal(b) || (a.isOwn && b.isOwn) }
+	return v.Version == other.Version && maps.EqualFunc(v.Settings, other.Settings, isAlike)
+}
+
+// HostValues has the Values of a host's applications, by application ID.
+type HostValues map[string]Values
+
+// LoadValues returns the values of the target that is stored under a digest, or nil if digest is "".
+func LoadValues(r state.Reader, orgID, digest string) HostValues {
+	if digest == "" {
+		return nil
+	}
+
+	return LoadTarget(r, orgID, digest).Values(r, orgID)
+}
+
+// Values returns the values of the target's applications.
+func (t Target) Values(r state.Reader, orgID string) HostValues {
+	values := HostValues{}
+	for _, entry := range t {
+		values[entry.AppID] = state.MustDecode[manifest](r, orgID, entry.Manifest).values()
+	}
+
+	return values
+}
+
+// InheritedValues returns the values that a host would have without its own settings. It stores contents, so tx should
+// be a dry run.
+func InheritedValues(tx *state.Tx, view revision.View) (HostValues, error) {
+	values := HostValues{}
+	for _, installed := range InstallationsByPosition(view, view.HostID()) {
+		chain := resolve.ListedChain(view, lookup.OwnerOf(installed))
+		maps.DeleteFunc(chain.Listed, func(_ string, row *model.SettingRow) bool { return isOnHost(row.Owner) })
+		m, err := newManifest(tx, view, installed, chain)
+		if err != nil {
+			return nil, err
+		}
+
+		values[installed.AppID] = m.values()
+	}
+
+	return values, nil
+}
+
+func (m *manifest) values() Values {
+	values := Values{
+		Version:  m.App,
+		Settings: map[string]Value{},
+		machine:  string(model.ToJSON([]any{m.Facts, m.Host, m.Services})),
+	}
+
+	for key, setting := range m.Settings {
+		values.Settings[key] = Value{
+			Source:   state.NameOf(&model.SettingRow{Owner: setting.Active.Owner, Name: setting.Active.Key}),
+			identity: setting.Content + " " + setting.Value,
+			isOwn:    isOnHost(setting.Active.Owner) || setting.Property != "",
+		}
+	}
+
+	return values
+}
+
+func isOnHost(owner model.Owner) bool {
+	return owner.Level == model.LevelHost || owner.Level == model.LevelContext
+}
