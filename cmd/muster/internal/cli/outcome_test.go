@@ -341,7 +341,8 @@ func TestEachRolloutOfARequestIsReportedSeparately(t *testing.T) {
 		return state.Put(tx, request)
 	})
 
-	got := e.expectWhile(site.Settle, "approval show --follow "+id, exitTasksFailed, ": 1 changed, 1 failed.\n")
+	summary := ": 2 changed, 0 failed in rollout " + first + "; 0 changed, 1 failed in rollout " + second + ".\n"
+	got := e.expectWhile(site.Settle, "approval show --follow "+id, exitTasksFailed, summary)
 	want := first + " to 2 hosts\n  h00  updated.*\n  h01  updated.*\nRollout " + second + " to 1 host\n  h01  .* failed"
 	if !regexp.MustCompile(want).MatchString(got) {
 		t.Errorf("the output is\n%s", got)

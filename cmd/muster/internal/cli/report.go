@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -33,7 +32,8 @@ type report struct {
 	line  statusLine
 	start time.Time
 
-	outcome model.Outcome // result of the last poll
+	outcome       model.Outcome // result of the last poll
+	earlierCounts []string      // the counts of the rollouts before the current one
 
 	// The other fields describe one rollout: the first during the wait, and then each of the others.
 	progress model.RolloutProgress
@@ -273,29 +273,20 @@ func (r *report) finish(result error) {
 	}
 }
 
-// printOtherRollouts prints the rollouts after the first. It leaves the hosts of all rollouts in r.hosts for the
-// summary. A host counts once there, with a problem if it has one, and otherwise with a change.
+// printOtherRollouts prints the rollouts after the first.
 func (r *report) printOtherRollouts() {
 	if len(r.outcome.Rollouts) < 2 {
 		return
 	}
 
-	all := r.hosts
 	for _, progress := range r.outcome.Rollouts[1:] {
-		r.noteRolloutSteps()
+		r.noteNextSteps()
+		r.earlierCounts = append(r.earlierCounts, r.counts())
 		r.progress = progress
 		r.announce()
 		r.readHosts()
 		r.printRemainingHosts()
-		all = append(all, r.hosts...)
 	}
-
-	order := []string{"failed", "waiting", "canceled", "changed", "succeeded", "unchanged", "skipped"}
-	slices.SortFunc(all, func(a, b model.RolloutHost) int {
-		return cmp.Or(cmp.Compare(fullHostName(a), fullHostName(b)),
-			slices.Index(order, countedAs(a))-slices.Index(order, countedAs(b)))
-	})
-	r.hosts = slices.CompactFunc(all, func(a, b model.RolloutHost) bool { return a.UUID == b.UUID })
 }
 
 // isRelease reports whether the command applies a site, promotes or reverts.
@@ -356,11 +347,22 @@ func (r *report) summary(outcome error) string {
 	}
 
 	elapsed := max(time.Since(r.start).Round(time.Second), time.Second)
+	return fmt.Sprintf("%s %s: %s.", result, elapsed, strings.Join(append(r.earlierCounts, r.counts()), "; "))
+}
+
+// counts counts the hosts of the current rollout. Each rollout has its own counts, because a host can change in one
+// and wait in another.
+func (r *report) counts() string {
+	text := countsText(r.hosts, r.nameFunc())
 	if len(r.hosts) == 0 && r.progress.Hosts > 0 { // they could not be read
-		return fmt.Sprintf("%s %s: %s.", result, elapsed, progressText(r.progress.Rollout))
+		text = progressText(r.progress.Rollout)
 	}
 
-	return fmt.Sprintf("%s %s: %s.", result, elapsed, countsText(r.hosts, r.nameFunc()))
+	if len(r.outcome.Rollouts) > 1 {
+		text += " in rollout " + r.progress.ID
+	}
+
+	return text
 }
 
 // noteNextSteps says where to find the whole error of a failed host, and what can be done about the rollout.

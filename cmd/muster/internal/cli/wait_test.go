@@ -4,6 +4,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -476,4 +477,36 @@ func TestRepairDoesNotWaitForAnOfflineHost(t *testing.T) {
 	site.SetOnline("h00", true)
 	site.Settle()
 	e.ok("plan --detailed-exitcode " + e.folder)
+}
+
+func TestSummaryCountsTheHostsOfEachRollout(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	site.Failing = []string{"h00"}
+	e.edit("muster.yaml", "hello", "hi")
+	e.expectWhile(site.Settle, "apply --canary h00 "+e.folder, exitTasksFailed, "h00")
+
+	e.edit("applications/web.yaml", "services:", "directories: [{path: /srv/web}]\nservices:")
+	got := e.expectWhile(site.Settle, "apply "+e.folder, exitTasksFailed, "h00")
+	if !regexp.MustCompile(`1 failed in rollout \w+; 0 changed, 1 failed, 1 waiting in rollout`).MatchString(got) {
+		t.Errorf("the output lacks a count for each rollout:\n%s", got)
+	}
+}
+
+func TestApplyDoesNotSuggestResumingWhatNoHostHasPassed(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	e.edit("muster.yaml", "hello", "broken")
+	e.expectWhile(site.Settle, "apply --canary h00 "+e.folder, exitTasksFailed, "h00")
+	id := e.newestRollout()
+	e.ok("setting set greeting=hello --host h00 --detach")
+	site.Settle()
+
+	const reason = "no host has passed this revision"
+	got := e.expectWhile(site.Settle, "apply "+e.folder, exitTasksFailed, reason)
+	if strings.Contains(got, "resume") || !strings.Contains(got, "next: muster revert "+id) {
+		t.Errorf("the output should suggest only a correction or a revert:\n%s", got)
+	}
+
+	expectPrinted(e.shell, "status", reason, "Next: muster revert "+id)
 }
