@@ -259,7 +259,7 @@ func (e *evidence) hasWitness(matches func(*witness) bool) bool {
 	return false
 }
 
-// judgeWave returns the strictest verdict on some hosts, and the first host that has it unless it is vouched.
+// judgeWave returns the verdict on a wave. Unless that is vouched, it also returns the host that has decided it.
 func (e *evidence) judgeWave(rows []*model.RolloutHostRow) (strictest verdict, host *model.RolloutHostRow) {
 	for _, row := range rows {
 		switch current := e.verdictOn(row); {
@@ -278,8 +278,8 @@ func (e *evidence) judgeWave(rows []*model.RolloutHostRow) (strictest verdict, h
 // barsRollout reports whether one of the remaining hosts is barred. That includes the hosts that would enroll after the
 // release.
 func (e *evidence) barsRollout() bool {
-	strictest, _ := e.judgeWave(e.s.in(model.RolloutPending))
-	return strictest == barred || slices.ContainsFunc(e.failures, e.barsNewHosts)
+	isBarred := func(row *model.RolloutHostRow) bool { return e.verdictOn(row) == barred }
+	return slices.ContainsFunc(e.s.in(model.RolloutPending), isBarred) || slices.ContainsFunc(e.failures, e.barsNewHosts)
 }
 
 // barsNewHosts reports whether a host has failed with an unreleased setting, and only its own settings hide that now.
@@ -295,6 +295,7 @@ func (e *evidence) barsNewHosts(f failure) bool {
 		return err
 	})
 
+	// Only the settings that the rollout edits would be new for such a host.
 	edited := state.MustRowSet(e.r, e.s.OrgID, unreleased.Before)
 	from := plan.HostValues{}
 	for appID, values := range to {

@@ -152,7 +152,7 @@ func (p *Repairs) addRetry(s status) {
 		return
 	}
 
-	// Only the request's edits could change what no host has passed.
+	// Repeating a request is not a decision, but its edits may correct the values that no host has passed.
 	if s.StoppedBy(model.StopLostHosts) || (s.StoppedBy(model.StopUntried) && p.Edits == nil) {
 		return
 	}

@@ -103,7 +103,7 @@ func TestWavesOfACorrectionSkipTheBrokenTemplate(t *testing.T) {
 	s.Expect(broken, "stopped", counts{Failed: 1, Pending: 4})
 	s.ExpectWaves(3) // the canary, and the two hosts whose own requests pass the rollout
 	s.Expect(s.Begin(waves{}, s.SetTemplate("good ${port}")), "succeeded", counts{Succeeded: 5})
-	s.ExpectWaves(1, 2, 2)
+	s.ExpectWaves(1, 1, 2, 1) // h01 goes alone too, because the canary has not tried its port
 	s.Expect(broken, "replaced", counts{Failed: 1, Skipped: 4})
 	s.ExpectFiles("h00", "listen 80;", "good 80")
 	s.ExpectFiles("h01", "listen 90;", "good 90")
