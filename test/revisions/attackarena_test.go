@@ -411,8 +411,7 @@ func (w *arena) recordInventoryRuns() {
 
 // boot enrolls a machine that reports facts, and returns it. It returns an error if the server refuses the machine.
 func (w *arena) boot(token, agent, hostName string, facts object) (*machine, error) {
-	m := &machine{name: agent, files: map[string]string{}, packages: map[string]bool{}, due: map[string]bool{}}
-	m.commands = map[string]string{}
+	m := newMachine("", agent)
 	req := coretest.Enrollment(token, agent, hostName)
 	req.Facts = map[string]string{"ip.eth0": "192.0.2.10"}
 	req.Report = enrollment.ReportFacts(model.ToJSON(facts))

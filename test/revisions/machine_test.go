@@ -22,8 +22,9 @@ import (
 
 // A value with one of these words breaks the machine that receives it.
 const (
-	bad  = "bad"  // the handler that reloads the application fails
-	sick = "sick" // the health check fails
+	bad   = "bad"   // the handler that reloads the application fails
+	sick  = "sick"  // the health check fails
+	crash = "crash" // the application stops working, so the machine rolls the order back
 
 	interrupted = "interrupted" // the agent is killed while it runs the handler with this name
 )
@@ -40,15 +41,23 @@ type machine struct {
 	files    map[string]string // contents by path
 	handMade map[string]string // contents of the files that Muster did not write, by path
 	packages map[string]bool
-	commands map[string]string // attributes by resource
-	due      map[string]bool   // handlers that were notified and have not succeeded yet
-	drifted  map[string]bool   // paths of the files whose last alert has reported drift
+	commands map[string]string            // attributes by resource
+	services map[string]string            // attributes by name
+	loaded   map[string]map[string]string // by running service, the machine's files when it last started
+	due      map[string]bool              // handlers and restarts that were notified and have not succeeded yet
+	drifted  map[string]bool              // paths of the files whose last alert has reported drift
 	// handled has, by application, its file at the time when its _install handler or the handler on-v last succeeded. An
 	// application has no entry until the former has.
-	handled    map[string]string
-	alerts     uint64
-	unwritable string // path of a file that can't be written, or ""
-	hasFailed  bool   // an order or a check has failed, and the machine has not recovered
+	handled   map[string]string
+	alerts    uint64
+	hasFailed bool // an order or a check has failed, and the machine has not recovered
+
+	unwritable    string // path of a file that can't be written, or ""
+	undeletable   string // path of a file that can't be deleted, or ""
+	brokenCommand string // name of a command that fails, or ""
+	// crashed returns the application that doesn't work with a machine's files, or "". If it is nil, an application
+	// crashes when it receives the word crash.
+	crashed func(*machine) string
 
 	schema     string       // the variable SCHEMA of the command migrate, as it was last applied
 	migratedIn map[int]bool // the orders in which migrate has succeeded, by the value of orders
@@ -56,9 +65,25 @@ type machine struct {
 
 	orders int      // number of orders that it has received
 	events []string // what the orders did, such as "write /etc/web T1 v1 w1" or "run reload-web"
-	failed []step   // the steps of the last order that failed or were skipped
+	failed []step   // the steps of the last order that failed, or were skipped or undone
 
 	concurrency int // how many hosts may work at the same time, according to its last order
+}
+
+func newMachine(env, name string) *machine {
+	return &machine{
+		name:       name,
+		env:        env,
+		files:      map[string]string{},
+		packages:   map[string]bool{},
+		commands:   map[string]string{},
+		services:   map[string]string{},
+		loaded:     map[string]map[string]string{},
+		due:        map[string]bool{},
+		drifted:    map[string]bool{},
+		handled:    map[string]string{},
+		migratedIn: map[int]bool{},
+	}
 }
 
 // clone returns a separate machine in the same state, without its events.
@@ -68,6 +93,8 @@ func (m *machine) clone() *machine {
 	copied.handMade = maps.Clone(m.handMade)
 	copied.packages = maps.Clone(m.packages)
 	copied.commands = maps.Clone(m.commands)
+	copied.services = maps.Clone(m.services)
+	copied.loaded = maps.Clone(m.loaded)
 	copied.handled = maps.Clone(m.handled)
 	copied.due = maps.Clone(m.due)
 	copied.drifted = maps.Clone(m.drifted)
@@ -94,11 +121,7 @@ func (c *cluster) enroll(env, name string, labels model.Labels) *machine {
 // enrollWithFacts is like enroll, for a machine that reports facts as it enrolls.
 func (c *cluster) enrollWithFacts(env, name string, labels model.Labels, facts object) *machine {
 	c.t.Helper()
-	m := &machine{name: name, env: env, files: map[string]string{}, packages: map[string]bool{}, due: map[string]bool{}}
-	m.commands = map[string]string{}
-	m.drifted = map[string]bool{}
-	m.handled = map[string]string{}
-	m.migratedIn = map[int]bool{}
+	m := newMachine(env, name)
 	envID := get[struct{ UUID string }](c, org+"/environments/"+env).UUID
 	request := coretest.Enrollment(name, name, name)
 	request.Facts = map[string]string{"ip.eth0": fmt.Sprintf("192.0.2.%d", 10+len(c.machines))}
@@ -274,14 +297,38 @@ func (m *machine) has(word string) bool {
 	return false
 }
 
-// run runs the steps of an order. Like the real agent, it skips all steps after one that fails.
-func (m *machine) run(steps []step) (outcomes []agents.StepOutcome) {
+// run runs the steps of an order, and rolls them back if they crash an application.
+func (m *machine) run(steps []step) []agents.StepOutcome {
 	m.orders++
+	before := m.clone()
+	outcomes := m.runSteps(steps)
+	if app := m.findCrash(before, steps); app != "" {
+		m.rollBack(before, steps)
+		return undoneOutcomes(steps, app)
+	}
+
+	m.forgetCommands(steps[:len(steps)-len(m.failed)])
+	m.hasFailed = m.hasFailed && (len(m.failed) > 0 || m.has(bad) || m.has(sick))
+	return outcomes
+}
+
+// runSteps runs steps. Like the real agent, it skips all steps after one that fails.
+func (m *machine) runSteps(steps []step) (outcomes []agents.StepOutcome) {
 	m.failed = nil
 	for i, s := range steps {
+		// The restart is due even if this step is skipped.
+		if slices.ContainsFunc(s.Restart, func(cause int) bool { return outcomes[cause].Changed }) {
+			m.due[restartKey(s.Resource)] = true
+		}
+
 		if len(m.failed) > 0 {
 			m.failed = append(m.failed, s)
 			outcomes = append(outcomes, agents.StepOutcome{Step: i, Skipped: true})
+			continue
+		}
+
+		if m.isAbandoned(s, steps) {
+			outcomes = append(outcomes, agents.StepOutcome{Step: i, OK: true})
 			continue
 		}
 
@@ -302,7 +349,71 @@ func (m *machine) run(steps []step) (outcomes []agents.StepOutcome) {
 		outcomes = append(outcomes, agents.StepOutcome{Step: i, OK: true, Changed: changed})
 	}
 
-	m.hasFailed = m.hasFailed && (len(m.failed) > 0 || m.has(bad) || m.has(sick))
+	return outcomes
+}
+
+// isAbandoned reports whether a step runs a command that the machine doesn't have, and that its order releases. The real
+// agent ignores such a step.
+func (m *machine) isAbandoned(s step, steps []step) bool {
+	_, isStored := m.commands[s.Resource]
+	releases := func(other step) bool { return other.Verb == "release" && other.Resource == s.Resource }
+	return s.Type == "commands" && s.Verb == "act" && !isStored && slices.ContainsFunc(steps, releases)
+}
+
+// forgetCommands deletes the commands that some steps have released. They can still run until the end of that order.
+func (m *machine) forgetCommands(succeeded []step) {
+	isReleased := map[string]bool{}
+	for _, s := range succeeded {
+		if s.Type == "commands" && s.Verb != "act" {
+			isReleased[s.Resource] = s.Verb != "apply"
+		}
+	}
+
+	maps.DeleteFunc(m.commands, func(name, _ string) bool { return isReleased[name] })
+}
+
+// findCrash returns the application that the steps of an order have crashed, or "".
+func (m *machine) findCrash(before *machine, steps []step) string {
+	if m.crashed != nil && m.crashed(before) == "" {
+		return m.crashed(m)
+	}
+
+	for _, s := range steps {
+		if s.Type == "files" && strings.Contains(m.files[s.Resource], crash) {
+			return s.Origin.Application
+		}
+	}
+
+	return ""
+}
+
+// rollBack returns a machine to its state before an order.
+func (m *machine) rollBack(before *machine, steps []step) {
+	m.files = before.files
+	m.packages = before.packages
+	m.commands = before.commands
+	m.services = before.services
+	m.loaded = before.loaded
+	m.due = before.due
+	m.handled = before.handled
+	m.events = append(m.events, "roll back")
+	m.failed = steps
+	m.hasFailed = true
+}
+
+// undoneOutcomes returns the outcomes of an order that was rolled back. The last step of the crashed application carries
+// the report.
+func undoneOutcomes(steps []step, app string) (outcomes []agents.StepOutcome) {
+	reporter := len(steps) - 1
+	for i, s := range steps {
+		outcomes = append(outcomes, agents.StepOutcome{Step: i, Undone: true})
+		if s.Origin.Application == app {
+			reporter = i
+		}
+	}
+
+	outcomes[reporter].Error = "undone: the service has failed; the old version is running again"
+	outcomes[reporter].Remarks.UndoReport = true
 	return outcomes
 }
 
@@ -313,6 +424,10 @@ func (m *machine) runStep(s step) error {
 	case s.isObserved:
 	case s.Verb == "apply" && s.Resource == m.unwritable:
 		return errors.New("a directory is in its place")
+	case s.Verb == "release" && s.Resource == m.undeletable:
+		return errors.New("the file is immutable")
+	case s.Type == "services":
+		m.updateService(s)
 	case s.isMigration():
 		return m.migrate(s)
 	case s.Verb == "act":
@@ -385,20 +500,64 @@ func (m *machine) updatePackage(s step) {
 	}
 }
 
-// runHandler runs a command or a script. Either fails if it is bad, and a script also if it is missing. The command
-// reload-APP fails if the application's file is bad.
+func restartKey(service string) string { return "restart " + service }
+
+// stopsService reports whether a step leaves its service stopped.
+func (s step) stopsService() bool {
+	return s.Verb == "release" || strings.Contains(string(s.Want), `"running":false`)
+}
+
+// updateService applies, releases or restarts a service.
+func (m *machine) updateService(s step) {
+	if s.Verb == "forget" || (s.IfNotified && !m.due[s.Handles]) {
+		return
+	}
+
+	_, isRunning := m.loaded[s.Resource]
+	switch {
+	case !isRunning && (s.stopsService() || strings.HasPrefix(s.Action, "try-")):
+	case s.stopsService():
+		delete(m.loaded, s.Resource)
+		m.events = append(m.events, "stop "+s.Resource)
+	case !isRunning:
+		m.loaded[s.Resource] = maps.Clone(m.files)
+		m.events = append(m.events, "start "+s.Resource)
+	case s.Verb == "act" || m.due[restartKey(s.Resource)]:
+		m.loaded[s.Resource] = maps.Clone(m.files)
+		m.events = append(m.events, "restart "+s.Resource)
+	}
+
+	switch s.Verb {
+	case "act":
+		delete(m.due, s.Handles)
+		return
+	case "apply":
+		m.services[s.Resource] = string(s.Want)
+	case "release":
+		delete(m.services, s.Resource)
+	}
+
+	delete(m.due, restartKey(s.Resource))
+}
+
+// runHandler runs a command or a script. Either fails if it is bad, broken or missing. The command reload-APP also
+// fails if the application's file is bad.
 func (m *machine) runHandler(s step) error {
 	if s.IfNotified && !m.due[s.Handles] {
 		return nil
 	}
 
 	name, _, _ := strings.Cut(s.Resource, "#")
+	if _, isStored := m.commands[s.Resource]; s.Type == "commands" && !isStored {
+		return fmt.Errorf("the command %s was never applied", name)
+	}
+
 	m.events = append(m.events, "run "+name)
 	if name == interrupted {
 		return errKilled
 	}
 
-	if strings.Contains(name+m.commands[s.Resource], bad) {
+	if name == m.brokenCommand || strings.Contains(name+m.commands[s.Resource], bad) {
 		return fmt.Errorf("%s failed", name)
 	}
 
