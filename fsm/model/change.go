@@ -148,7 +148,7 @@ type Change struct {
 	Done        bool         `json:"done,omitempty"`
 	Rollout     string       `json:"rollout,omitempty"`  // key of its rollout, or else of its deferred plan
 	Held        bool         `json:"held,omitempty"`     // it waits for the host's turn, as do later changes
-	Retries     string       `json:"retries,omitempty"`  // id of the change whose failed tasks it repeats
+	Retries     []string     `json:"retries,omitempty"`  // IDs of the failed changes whose work it takes over
 	Canceled    bool         `json:"canceled,omitempty"` // cancellation was requested; the agent may not know yet
 	// Secrets are the owners of the secrets that the host's files had read when the change was planned.
 	Secrets  []Owner  `json:"secrets,omitempty"`
@@ -159,8 +159,13 @@ type Change struct {
 	// starts, the host's baseline, so that the change can be planned again from there.
 	From    string        `json:"from,omitempty"`
 	Options ChangeOptions `json:"options,omitempty"` // accumulated until it is sent
+	// Finishes is, until the change is sent, the failed work that it was asked to finish.
+	Finishes FailedWork `json:"finishes,omitzero"`
+	Kind     ChangeKind `json:"kind,omitempty"`
 	// Installs has the IDs of the applications that it installs.
 	Installs []string `json:"installs,omitempty"`
+	// Removals has the applications that it uninstalls because the desired state lacks them.
+	Removals []Removal `json:"removals,omitempty"`
 	// Waits says which role must work on another host before the change can install its applications, or is empty.
 	Waits string `json:"waits,omitempty"`
 	// Once has its commands with once.
@@ -176,6 +181,8 @@ type Change struct {
 	Attempt int `json:"attempt,omitempty"`
 	// FirstDescription is, for a retry, the description of the first attempt.
 	FirstDescription string `json:"firstDescription,omitempty"`
+	// Decided is set once a person has said whether its interrupted actions and its commands with once run again.
+	Decided bool `json:"decided,omitempty"`
 	// RetryAt is when the leader retries the change, or zero. See NextRetry.
 	RetryAt time.Time `json:"retryAt,omitzero"`
 	// AutoRetry is n if the change is the nth automatic retry in a row, and otherwise 0.
@@ -193,6 +200,29 @@ type Change struct {
 	Switch HostMode `json:"switch,omitempty"`
 	// Observed is set if the change was sent to an observed host, whose agent only compares its resources.
 	Observed bool `json:"observed,omitempty"`
+}
+
+// ChangeKind says what a person has asked a change to do. It is empty if the change follows from the desired state.
+type ChangeKind string
+
+// The kinds of changes.
+const (
+	ChangeAction  ChangeKind = "action"  // particular tasks, such as a restart or a patch
+	ChangeReapply ChangeKind = "reapply" // the host's whole desired state
+)
+
+// FailedWork says where to look for work that a host has left unfinished.
+type FailedWork struct {
+	Changes []string `json:"changes,omitempty"` // IDs of failed changes
+	AppIDs  []string `json:"appIds,omitempty"`  // applications that are unfinished without one, as after a dismissal
+}
+
+// IsZero reports whether there is no work.
+func (w FailedWork) IsZero() bool { return len(w.Changes)+len(w.AppIDs) == 0 }
+
+// With returns the union of w and other.
+func (w FailedWork) With(other FailedWork) FailedWork {
+	return FailedWork{Changes: Union(w.Changes, other.Changes), AppIDs: Union(w.AppIDs, other.AppIDs)}
 }
 
 // observedPrefix starts the description of a change for an observed host.

@@ -55,10 +55,19 @@ func FailedChangesOf(hostID string) string { return "failed/" + hostID }
 // IsUnsentConfiguration reports whether the change leads to the host's desired state and can still be planned again.
 func (c *Change) IsUnsentConfiguration() bool { return c.From != "" }
 
+// IsUnsentRetry reports whether the change only finishes failed work, and can still be planned again.
+func (c *Change) IsUnsentRetry() bool { return c.From == "" && !c.Finishes.IsZero() }
+
+// Removes reports whether an application is among the change's Removals.
+func (c *Change) Removes(appID string) bool {
+	return slices.ContainsFunc(c.Removals, func(removal Removal) bool { return removal.AppID == appID })
+}
+
 // Freeze keeps the change from being planned again, because it was sent or has ended.
 func (c *Change) Freeze() {
 	c.From = ""
 	c.Options = nil
+	c.Finishes = FailedWork{}
 }
 
 // ChangeCounter numbers a host's changes. It is a separate row because it changes with each of them.

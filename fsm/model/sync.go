@@ -66,6 +66,8 @@ type AppliedRow struct {
 	Unfinished []string `json:"unfinished,omitempty"`
 	// Due has the triggers whose handlers were part of a change, and have not finished.
 	Due []DueTrigger `json:"due,omitempty"`
+	// Removals has the uninstallations that were part of a change, and have not succeeded, in the order in which they run.
+	Removals []Removal `json:"removals,omitempty"`
 	// Exhausted has the failures of applications whose expansion has exhausted its budget, by the id of the application.
 	Exhausted map[string]Exhaustion `json:"exhausted,omitempty"`
 	// Teardowns has the numbers of the latest teardowns that have run since the machine last had its desired state.
@@ -76,11 +78,25 @@ type AppliedRow struct {
 	BeforeObserving []Catalog `json:"beforeObserving,omitempty"`
 }
 
+// Removal has what it takes to plan the uninstallation of an application, even after the application was deleted.
+type Removal struct {
+	// The entry of the last target that had the application: see plan.TargetEntry. The digests also keep the manifests
+	// from being garbage collected.
+	AppID    string `json:"appId"`
+	Manifest string `json:"manifest"`
+	Shape    string `json:"shape,omitempty"`
+	Fallback string `json:"fallback,omitempty"`
+
+	Purge        bool `json:"purge,omitempty"`
+	SkipHandlers bool `json:"skipHandlers,omitempty"`
+	Started      bool `json:"started,omitempty"` // one of its tasks may have had an effect
+}
+
 // DueTrigger is an event on a host that an application has yet to handle. It names the cause rather than the failed
 // action, so that it still applies after the handler has been corrected.
 type DueTrigger struct {
 	AppID  string   `json:"appId"`
-	Name   string   `json:"name"`           // a setting's key, a resource's address, or "_install"
+	Name   string   `json:"name"`           // a setting's key, a resource's address, "_install" or "_uninstall"
 	Done   []string `json:"done,omitempty"` // the actions that must not run again, sorted
 	Change int      `json:"change"`         // number of the newest change that was to handle it
 	// Undelivered says that the machine may lack the setting's value, because that change was canceled or has not applied

@@ -10,7 +10,6 @@ import (
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/agents"
-	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
@@ -105,10 +104,13 @@ func storeDraft(tx *state.Tx, host *model.HostRow, change *model.Change, draft p
 	change.Secrets = counter.Secrets
 	change.Description = draft.Description
 	change.Tasks = draft.Tasks
+	change.Kind = draft.Kind
 	change.Retries = draft.Retries
+	change.Finishes = draft.Finishes
 	change.Attempt = draft.Attempt
 	change.FirstDescription = draft.FirstDescription
 	change.Installs = draft.Installs
+	change.Removals = draft.Removals
 	change.Warnings = draft.Warnings
 	change.Conflict = draft.Conflict
 	change.Waits = initialWait(tx.Untracked(), host, change)
@@ -440,58 +442,6 @@ func CancelChange(tx *state.Tx, orgID, hostID string, num int) (*model.Change, e
 	}
 
 	return change, agents.PutChange(tx, change)
-}
-
-// RetryChange queues the failed tasks of a processed change as a new change, with freshly rendered files. A service is
-// restarted if its files were written before the failure. Set skipInterrupted if the interrupted task is known to have
-// taken effect. It can fail with a NotFound error, or a Conflict error if the change is still open, nothing failed, or
-// the host has no agent.
-func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bool) (*model.Change, error) {
-	host, old, err := changeNumbered(tx, orgID, hostID, num)
-	if err != nil {
-		return nil, err
-	}
-
-	if !old.Done {
-		return nil, model.Errorf(model.Conflict, "change %d is not processed yet: wait for it to end", num)
-	}
-
-	if old.Teardown {
-		return nil, model.Errorf(model.Conflict, "change %d is part of retiring host %q: run muster host retire again",
-			num, host.Name)
-	}
-
-	view, err := CurrentView(tx, hostID)
-	if err != nil {
-		return nil, err
-	}
-
-	old = lookup.WithTasks(tx, old)
-	if err := agents.ResolveOnce(tx, old, skipInterrupted); err != nil {
-		return nil, err
-	}
-
-	draft := plan.Retry(view, host, old, skipInterrupted)
-	if len(draft.Tasks) == 0 && skipInterrupted && old.Failed() {
-		// The interrupted task was the last one, and only a retry resolves its failure.
-		draft.Tasks = plan.EmptyDraft("Skip the interrupted task").Tasks
-	}
-
-	if len(draft.Tasks) == 0 {
-		return nil, model.Errorf(model.Conflict, "change %d has nothing to retry: all its tasks are done", num)
-	}
-
-	change, err := QueueChange(tx, hostID, draft)
-	if err != nil || change != nil {
-		return change, err
-	}
-
-	// The draft has tasks, so QueueChange declined it because the host has no agent.
-	if err := instances.CheckHasAgent(tx, host); err != nil {
-		return nil, err
-	}
-
-	return nil, document.NoMachine(model.Conflict, host)
 }
 
 // SetRetryTime moves the automatic retry of a failed change to another time. The zero time cancels it.

@@ -128,7 +128,7 @@ func failedDraft(d plan.Draft, err error) plan.Draft {
 		Origin:      d.Tasks[0].Origin,
 		Secret:      len(d.Secrets) > 0,
 	}
-	return plan.Draft{Description: d.Description, Tasks: []model.Task{t}, Secrets: d.Secrets}
+	return plan.Draft{Description: d.Description, Tasks: []model.Task{t}, Secrets: d.Secrets, Removals: d.Removals}
 }
 
 // markPlanned records that a host has received its changes from all deferred plans up to a sequence number.

@@ -18,9 +18,9 @@ import (
 type hostPlanner struct {
 	tx       *state.Tx
 	hostID   string
-	retry    []string // IDs of the failed changes to finish too
-	maxBytes int      // if not 0, a larger draft fails with errTooManyBytes
-	obstacle error    // if not nil, the reason why no application can follow a machine's report
+	finish   model.FailedWork // the failed work to finish too
+	maxBytes int              // if not 0, a larger draft fails with errTooManyBytes
+	obstacle error            // if not nil, the reason why no application can follow a machine's report
 
 	later  []*state.RowSet // the earlier rows of the moves that are planned after the current ones
 	host   *model.HostRow
@@ -44,8 +44,15 @@ func CatchUp(tx *state.Tx, hostID string) error {
 func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) (*model.Order, bool, error) {
 	r := tx.Untracked()
 	first := agents.FirstOpen(r, hostID)
-	if first != nil && first.IsUnsentConfiguration() && len(document.UpcomingPlans(r, first.OrgID, hostID)) > 0 {
+	mayBeReplanned := first != nil && (first.IsUnsentConfiguration() || first.IsUnsentRetry())
+	if mayBeReplanned && len(document.UpcomingPlans(r, first.OrgID, hostID)) > 0 {
 		if err := CatchUp(tx, hostID); err != nil {
+			return nil, false, err
+		}
+	}
+
+	if mayBeReplanned && plan.InstallsIntactApplication(r, first) {
+		if err := replanUnsent(tx, hostID); err != nil {
 			return nil, false, err
 		}
 	}
@@ -167,11 +174,21 @@ func HasLinks(r state.Reader, orgID string) bool {
 
 // unsentConfiguration returns a host's configuration changes that have no order yet, the oldest first. There are
 // several only for a new machine, which gets one change for each application.
-func unsentConfiguration(tx *state.Tx, hostID string) (unsent []*model.Change) {
+func unsentConfiguration(tx *state.Tx, hostID string) []*model.Change {
+	return editOpenChanges(tx, hostID, (*model.Change).IsUnsentConfiguration)
+}
+
+// unsentRetries returns a host's retries that have no order yet, the oldest first.
+func unsentRetries(tx *state.Tx, hostID string) []*model.Change {
+	return editOpenChanges(tx, hostID, (*model.Change).IsUnsentRetry)
+}
+
+// editOpenChanges returns copies of the selected open changes of a host, the oldest first.
+func editOpenChanges(tx *state.Tx, hostID string, isSelected func(*model.Change) bool) (unsent []*model.Change) {
 	// Don't conflict with the results of the change that the agent is working on. A concurrent write that adds a change
 	// conflicts through the host's counter.
 	for _, change := range agents.ByNumber(state.List[model.Change](tx.Untracked(), model.OpenChangesOf(hostID))) {
-		if change.IsUnsentConfiguration() {
+		if isSelected(change) {
 			own, _ := state.Edit[model.Change](tx, change.ID)
 			unsent = append(unsent, own)
 		}
@@ -188,6 +205,7 @@ func (p *hostPlanner) refreshActions(after int, was, is revision.View) error {
 		}
 
 		action, _ = agents.EditChange(p.tx, action.ID)
+		state.Delete[model.Change](p.tx, action.ID)
 		draft := plan.Refresh(was, is, action)
 		err := error(nil)
 		if len(draft.Tasks) == 0 {

@@ -24,9 +24,12 @@ func (p *hostPlanner) reconcile(moves []*move) error {
 	unsent := unsentConfiguration(p.tx, p.hostID)
 	if len(unsent) > 0 {
 		baseline = plan.LoadTarget(p.tx, p.host.OrgID, unsent[0].From)
+	} else {
+		// A retry leads to the previous target. If it stayed in front, it could uninstall what the host should now keep.
+		unsent = unsentRetries(p.tx, p.hostID)
 	}
 
-	step := &plan.Transition{View: is, Host: p.host, From: previous, ByMachine: scope.Delta.ByMachine, Retry: p.retry}
+	step := &plan.Transition{View: is, Host: p.host, From: previous, ByMachine: scope.Delta.ByMachine, Finish: p.finish}
 	if err := p.moveTarget(scope, step, baseline, was); err != nil {
 		return err
 	}
@@ -148,7 +151,9 @@ func (p *hostPlanner) replaceUnsent(
 	unsent []*model.Change, t *plan.Transition, moves []*move, was revision.View,
 ) error {
 	change := unsent[0]
+	t.Finish = t.Finish.With(change.Finishes)
 	for _, later := range unsent[1:] {
+		t.Finish = t.Finish.With(later.Finishes)
 		if err := agents.DeleteUnsent(p.tx, later, model.RolloutSkipped, ""); err != nil {
 			return err
 		}
@@ -171,6 +176,21 @@ func (p *hostPlanner) replaceUnsent(
 	}
 
 	return p.refreshActions(change.OrderNum, was, t.View)
+}
+
+// replanUnsent plans a host's unsent configuration change again, although its view has not moved.
+func replanUnsent(tx *state.Tx, hostID string) error {
+	unsent := unsentConfiguration(tx, hostID)
+	if len(unsent) == 0 {
+		return nil
+	}
+
+	host, _ := state.Get[model.HostRow](tx, hostID) // it has changes
+	view := revision.ViewOf(tx, hostID)
+	t := plan.Transition{View: view, Host: host, From: plan.LoadTarget(tx, host.OrgID, unsent[0].From)}
+	t.To, _ = plan.TargetOf(tx, hostID)
+	p := hostPlanner{tx: tx, hostID: hostID, host: host}
+	return p.replaceUnsent(unsent, &t, nil, view)
 }
 
 // planConfiguration gives a new or unsent change the tasks of a transition. Without any, it leaves no change.

@@ -588,9 +588,12 @@ func takeTurn(tx *state.Tx, u *model.UnreleasedRow, hostID string, retry []strin
 		return nil, err
 	}
 
-	p := hostPlanner{tx: tx, hostID: hostID, retry: retry}
-	err := p.plan(m)
-	return p.change, err
+	p := hostPlanner{tx: tx, hostID: hostID, finish: model.FailedWork{Changes: retry}}
+	if err := p.plan(m); err != nil || len(retry) == 0 || p.host == nil {
+		return p.change, err
+	}
+
+	return p.change, retryActions(tx, p.host, p.finish)
 }
 
 // ChangesToRetry returns the IDs of the failed changes that a host must finish in its turn in ro, if it is failing the
@@ -628,8 +631,8 @@ func checkMayDismiss(r state.Reader, orgID, hostID string) error {
 }
 
 // Withdraw takes the canceled revisions of some rollouts out of a host's view, and plans its change. That change also
-// finishes the failed changes with the IDs in retry.
-func Withdraw(tx *state.Tx, host *model.HostRow, rollouts, retry []string) error {
+// finishes failed work.
+func Withdraw(tx *state.Tx, host *model.HostRow, rollouts []string, finish model.FailedWork) error {
 	if err := CatchUp(tx, host.ID); err != nil {
 		return err
 	}
@@ -649,8 +652,12 @@ func Withdraw(tx *state.Tx, host *model.HostRow, rollouts, retry []string) error
 
 	is := revision.ViewOf(tx, host.ID)
 	m.delta = revision.DeltaOf(is.Earlier(m.rows), is, host.OrgID, m.rows.Names())
-	p := hostPlanner{tx: tx, hostID: host.ID, retry: retry}
-	return p.plan(m)
+	p := hostPlanner{tx: tx, hostID: host.ID, finish: finish}
+	if err := p.plan(m); err != nil {
+		return err
+	}
+
+	return retryActions(tx, host, finish)
 }
 
 // Release makes the revisions of ro the state for new hosts. Hosts that have missed their turn get a change that waits

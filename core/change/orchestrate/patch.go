@@ -208,7 +208,7 @@ func queuePatchTasks(tx *state.Tx, host *model.HostRow, description string, task
 		tasks[i].OrderNum = i
 	}
 
-	return delivery.QueueChange(tx, host.ID, plan.Draft{Description: description, Tasks: tasks})
+	return delivery.QueueChange(tx, host.ID, plan.Draft{Kind: model.ChangeAction, Description: description, Tasks: tasks})
 }
 
 // Reboot queues a reboot by the agent, and a check that the host works afterward. It returns a Conflict error if the

@@ -40,6 +40,7 @@ func UpgradeAgent(
 
 	description := "Upgrade the agent to version " + version
 	return delivery.QueueChange(tx, hostID, plan.Draft{
+		Kind:        model.ChangeAction,
 		Description: description,
 		Tasks: []model.Task{{
 			Description: description,

@@ -241,8 +241,17 @@ func (j *judge) judgeFailures(h *host) bool {
 		next = j.retryCommand(ro)
 	}
 
-	j.addRepair(h, failedTask(failure, next), failure.Error)
+	j.addRepair(h, failedTask(failure, next), j.withAdvice(h.Row.ID, failure.Error))
 	return true
+}
+
+// withAdvice adds the ways out to the error of a host that no edit of the application can correct.
+func (j *judge) withAdvice(hostID, text string) string {
+	if advice := plan.UninstallAdvice(j.State, hostID); advice != "" {
+		return text + "; " + advice
+	}
+
+	return text
 }
 
 // noteException names something on a host that doesn't affect the outcome, and says why.

@@ -125,7 +125,7 @@ func (j *judge) addFailedHosts(hosts []model.RolloutHost, retry string) {
 		} else if h.Failure == nil {
 			j.add(cause{state: model.OutcomeFailed, after: " failed: " + h.Error, next: retry}, "", fullName(h))
 		} else {
-			j.add(failedTask(h.Failure, retry), h.ErrorText(), fullName(h))
+			j.add(failedTask(h.Failure, retry), j.withAdvice(h.UUID, h.ErrorText()), fullName(h))
 		}
 	}
 }

@@ -180,26 +180,3 @@ func (d *Draft) reorder(first int, order []int) {
 	d.Tasks = tasks
 	d.Contents = contents
 }
-
-// advanceRetried moves the actions that a draft has taken over from the retry of a failed change, which start at the
-// number from, in front of its resources after the services if the retry has them there.
-func (d *Draft) advanceRetried(from int, retry Draft) {
-	first := slices.IndexFunc(d.Tasks[:from], isAfterServices)
-	if first < 0 {
-		return
-	}
-
-	appID := d.Tasks[first].AppID
-	end := slices.IndexFunc(retry.Tasks, func(t model.Task) bool { return t.AppID == appID && isAfterServices(t) })
-	wasEarly := doneKeys(retry.Tasks[:max(end, 0)])
-	var early, late []int
-	for num := first; num < len(d.Tasks); num++ {
-		if task := &d.Tasks[num]; num >= from && task.Verb == verbAct && wasEarly[doneKey(task)] {
-			early = append(early, num)
-		} else {
-			late = append(late, num)
-		}
-	}
-
-	d.reorder(first, slices.Concat(early, late))
-}

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // AwaitsRetry reports whether a change has an automatic retry that nothing has called off or superseded.
@@ -50,35 +51,53 @@ func ownsFailure(r state.Reader, change *model.Change) func(*model.Task) bool {
 	return func(task *model.Task) bool { return failures.Of(task).Change == change.ID }
 }
 
-// AutoRetry is like Retry, for a change for which AwaitsRetry is true. The change must have its tasks.
+// AutoRetry plans the retry of a change for which AwaitsRetry is true. The change must have its tasks.
 //
 // Nobody reviews an automatic retry, so it may only repeat what the change was allowed to do. It omits the tasks that
-// later changes have taken over. It returns false if the failed resource is no longer declared, or if a task would now
+// other changes have taken over. It returns false if the failed resource is no longer declared, or if a task would now
 // differ, for example because a value was saved without being sent.
 func AutoRetry(r revision.View, host *model.HostRow, old *model.Change) (Draft, bool) {
-	retry := old.NextRetry()
-	isOpen := ownsFailure(r, old)
-	planned := map[string]model.Task{}
-	rest := *old
-	rest.Tasks = slices.Clone(old.Tasks)
-	for i := range rest.Tasks {
-		task := &rest.Tasks[i]
-		planned[doneKey(task)] = *task
-		if task.Status() == model.TaskError && !isOpen(task) {
-			task.Outcome = model.OutcomeOK
-		}
+	var draft Draft
+	if action, isAction := ActionOf(old); isAction {
+		draft = action.Retry(r, host, false)
+	} else {
+		draft = Finish(r, host, model.FailedWork{Changes: []string{old.ID}})
 	}
 
-	draft := Retry(r, host, &rest, false)
+	failures := HostFailures(r, host.ID)
+	draft = draft.without(slicesx.Filter(draft.Tasks, func(task model.Task) bool {
+		return failures.Has(&task) && failures.Of(&task).Change != old.ID
+	}))
+
+	retry := old.NextRetry()
+	draft.Retries = []string{old.ID}
+	draft.describeRetryOf(old)
 	draft.Attempt = old.Attempt // automatic retries have their own count
 	draft.Description = fmt.Sprintf("%s (automatic retry %d of %d)", draft.describeAttempt(), old.AutoRetry+1, retry.Limit)
-	for i := range draft.Tasks {
-		if task := &draft.Tasks[i]; task.Verb == VerbApply && !isSameWork(planned[doneKey(task)], task) {
-			return Draft{}, false
-		}
+	return draft, doneKeys(draft.Tasks)[doneKey(retry.Task)] && staysWithin(r, &draft, old)
+}
+
+// staysWithin reports whether a draft does nothing that a change wasn't going to do.
+func staysWithin(r state.Reader, draft *Draft, old *model.Change) bool {
+	planned := map[string]model.Task{}
+	for _, task := range old.Tasks {
+		planned[doneKey(&task)] = task
 	}
 
-	return draft, doneKeys(draft.Tasks)[doneKey(retry.Task)]
+	lastApplied := LastApplied(r, old.HostID)
+	isNew := func(task model.Task) bool {
+		first, wasPlanned := planned[doneKey(&task)]
+		if task.Verb != VerbApply {
+			return !wasPlanned && !task.IfNotified
+		}
+
+		isRepeated := wasPlanned && isSameWork(first, &task)
+		return !isRepeated && notAppliedReason(lastApplied(&task), &task) != ""
+	}
+
+	return !slices.ContainsFunc(draft.Tasks, isNew) &&
+		!slices.ContainsFunc(draft.Installs, func(appID string) bool { return !slices.Contains(old.Installs, appID) }) &&
+		!slices.ContainsFunc(draft.Removals, func(removal model.Removal) bool { return !old.Removes(removal.AppID) })
 }
 
 // isSameWork reports whether a task that was planned again would do what it was first planned to do.

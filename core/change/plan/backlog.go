@@ -156,7 +156,10 @@ func (p *planner) owns(t *model.Task) bool {
 // ownTasks returns the tasks of a change that apply or release resources of the current application.
 func (p *planner) ownTasks(c *model.Change) (out []*model.Task) {
 	for i := range c.Tasks {
-		if t := &c.Tasks[i]; t.ManagesResource() && p.owns(t) {
+		// The task of a shared service may not manage it, but still has to restart it.
+		t := &c.Tasks[i]
+		appliesService := t.Type == model.TypeServices && t.Verb == VerbApply
+		if (t.ManagesResource() || appliesService) && p.owns(t) {
 			out = append(out, t)
 		}
 	}
@@ -164,11 +167,20 @@ func (p *planner) ownTasks(c *model.Change) (out []*model.Task) {
 	return out
 }
 
-// failedTasks returns the current application's tasks whose failure is still unresolved. Canceled changes are ignored.
+// failedChanges returns the failed changes on which the draft catches up. A canceled change is among them only if the
+// draft was asked to finish it.
+func (p *planner) failedChanges() []*model.Change {
+	return slices.DeleteFunc(FailedChanges(p.r, p.host.ID), func(change *model.Change) bool {
+		isSame := func(other *model.Change) bool { return other.ID == change.ID }
+		return change.Canceled && (p.finishing == nil || !slices.ContainsFunc(p.finishing.changes, isSame))
+	})
+}
+
+// failedTasks returns the current application's tasks in failedChanges whose failure is still unresolved.
 // If a change failed to render something that reads a secret, all of the application's tasks in it are returned, so
 // that the next plan does not reveal where it failed.
 func (p *planner) failedTasks() (out []*model.Task) {
-	changes := UnresolvedChanges(p.r, p.host.ID)
+	changes := p.failedChanges()
 	if len(changes) == 0 {
 		return nil
 	}

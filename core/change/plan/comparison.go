@@ -157,7 +157,7 @@ func unfinishedHandlers(applied *model.AppliedRow, app *model.ApplicationRow) (o
 	}
 
 	for _, due := range applied.Due {
-		if due.AppID == app.ID && due.Name != "_install" {
+		if due.AppID == app.ID && due.Name != "_install" && due.Name != onUninstall {
 			out = append(out, unappliedApplication(app.Name, "its handlers for "+due.Name+" have not succeeded"))
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
@@ -23,43 +22,51 @@ type Transition struct {
 	Options  model.ChangeOptions
 
 	ByMachine bool // a machine's report has caused it, so it doesn't catch up on failed work
-	// Retry has the IDs of the failed changes that it finishes even if the targets are the same.
-	Retry []string
+	// Finish is the failed work that it finishes even if the targets are the same.
+	Finish model.FailedWork
 }
 
 // Diff plans the transition as one change. Applications are uninstalled first, and resources that both targets declare
-// stay untouched. The change also finishes earlier work that has failed in an application that it touches.
-func (t *Transition) Diff() (draft Draft) {
-	var parts []part
+// stay untouched. The change also finishes the earlier changes that have failed in an application that it touches.
+func (t *Transition) Diff() Draft {
+	t = t.withReturning()
+	edited := t.editedParts()
+	work := t.findUnfinished(edited)
+
+	draft := Draft{Finishes: t.Finish}
+	draft.join(t.withUnfinished(edited, work))
+	for _, change := range work.changes {
+		draft.Retries = append(draft.Retries, change.ID)
+	}
+
+	// Only a change can record that failed work is finished.
+	hasResult := len(draft.Retries)+len(draft.Installs)+len(draft.Removals) > 0
+	if len(draft.Tasks) == 0 && hasResult && !t.Finish.IsZero() {
+		draft.Description = nothingLeft
+		draft.Tasks = EmptyDraft(nothingLeft).Tasks
+	}
+
+	return draft
+}
+
+// editedParts plans the applications that the host loses, and those for which the difference between the targets
+// causes tasks.
+func (t *Transition) editedParts() (parts []part) {
 	for _, appID := range slices.Backward(t.Removed()) {
-		parts = append(parts, part{appID, t.uninstall(appID)})
+		parts = append(parts, part{appID, t.uninstall(t.newRemoval(appID))})
 	}
 
 	for _, in := range t.To {
-		if !t.isUntouched(in) {
-			parts = append(parts, part{in.AppID, t.sharedDraft(in)})
+		if t.isUntouched(in) {
+			continue
+		}
+
+		if draft := t.sharedDraft(in); len(draft.Tasks) > 0 {
+			parts = append(parts, part{in.AppID, draft})
 		}
 	}
 
-	parts = slices.DeleteFunc(parts, func(p part) bool { return len(p.Tasks) == 0 })
-	if !t.ByMachine {
-		parts = t.withFailedWork(parts)
-	}
-
-	draft.join(parts)
-
-	// Another application may take over the command of an uninstalled one, as after a rename. The command then has to
-	// wait for that application's files, which may correct what makes it fail.
-	declared := sync.OnceValues(func() ([]declaration, map[resourceKey]int) { return declarations(t.View, t.Host.ID, "") })
-	return draft.withFirst(func(task *model.Task) bool {
-		if _, stays := t.To.find(task.AppID); stays || !task.IfNotified {
-			return true
-		}
-
-		_, positions := declared()
-		_, isTakenOver := positions[keyOfTask(task)]
-		return !isTakenOver
-	})
+	return parts
 }
 
 // Removed returns the IDs of the applications that the host loses, in order.
@@ -76,7 +83,7 @@ func (t *Transition) Removed() (appIDs []string) {
 // IsEmpty reports whether the transition certainly needs no task. It renders nothing. Targets can differ and still be
 // equivalent, for example if a value has moved from one owner to another.
 func (t *Transition) IsEmpty() bool {
-	if len(t.Retry) > 0 || len(t.Options) > 0 || !t.From.HasSameApplications(t.To) {
+	if !t.Finish.IsZero() || len(t.Options) > 0 || !t.From.HasSameApplications(t.To) {
 		return false
 	}
 
@@ -143,18 +150,6 @@ func (t *Transition) recordedPlanner(rec *recording, hasFailed bool) *planner {
 	return p
 }
 
-// uninstall plans to remove an application as it was sent, even if it has been edited or deleted since.
-func (t *Transition) uninstall(appID string) Draft {
-	in, _ := t.From.find(appID)
-	p := t.recordedPlanner(t.load(appID, in.Manifest), in.hasFailed())
-	if in.Fallback != "" {
-		p.fallBackTo(t.load(appID, in.Fallback))
-	}
-
-	p.arriving = t.arriving()
-	return p.uninstall(!t.Options[appID].SkipHandlers, t.Options[appID].Purge)
-}
-
 // draft plans one installation of To. The draft has no tasks if nothing changes.
 func (t *Transition) draft(in TargetEntry) Draft {
 	if _, wasSent := t.From.find(in.AppID); !wasSent {
@@ -170,6 +165,7 @@ type step struct {
 	from, to     TargetEntry
 	old, current *recording
 	options      model.InstallationOptions
+	finishing    *unfinishedWork // see planner.finishing
 }
 
 func (t *Transition) step(to TargetEntry) step {
@@ -194,7 +190,8 @@ func (s step) isSwitched() bool { return !reflect.DeepEqual(s.old.Services, s.cu
 func (s step) draft() Draft {
 	keys := s.changedKeys()
 	isEdited := s.options.Force || s.isEdited()
-	if len(keys) == 0 && !isEdited && !s.isSwitched() && s.from.hasFailed() == s.to.hasFailed() {
+	isSame := len(keys) == 0 && !isEdited && !s.isSwitched() && s.from.hasFailed() == s.to.hasFailed()
+	if isSame && s.finishing == nil {
 		return Draft{}
 	}
 
@@ -207,6 +204,7 @@ func (s step) draft() Draft {
 		byMachine: s.ByMachine,
 	}
 	e.after.arriving = s.arriving()
+	e.after.finishing = s.finishing
 
 	// If the installation was canceled or deleted, no failure lists the resources that its handlers need.
 	isDue := !s.ByMachine && !s.from.hasFailed() && isInstallationDue(s.View, s.Host.ID, s.to.AppID)
@@ -215,7 +213,7 @@ func (s step) draft() Draft {
 	}
 
 	app := s.current.app
-	if app.Document.Behavior.HandlersRestart && s.changesOnlySettings() {
+	if app.Document.Behavior.HandlersRestart && s.changesOnlySettings() && e.after.failed == nil {
 		return e.settingsDraft()
 	}
 

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // appliedRow returns a host's record of what was applied, which is empty if there is none.
@@ -24,10 +25,13 @@ func appliedRow(r state.Reader, hostID string) *model.AppliedRow {
 // responsibleChanges returns the changes of a host whose handlers no other change may take over: the open ones, and the
 // failed ones for which a user must decide whether an action runs again.
 func responsibleChanges(r state.Reader, hostID string) []*model.Change {
-	uncertain := slices.DeleteFunc(UnresolvedChanges(r, hostID), func(change *model.Change) bool {
-		return !slices.ContainsFunc(change.Tasks, isUncertain)
-	})
+	uncertain := slicesx.Filter(UnresolvedChanges(r, hostID), hasUncertainAction)
 	return append(uncertain, state.List[model.Change](r, model.OpenChangesOf(hostID))...)
+}
+
+// hasUncertainAction reports whether a person has yet to decide about an interrupted action of a change.
+func hasUncertainAction(change *model.Change) bool {
+	return !change.Decided && slices.ContainsFunc(change.Tasks, isUncertain)
 }
 
 // isUncertain reports whether nobody knows what the action of a task has done.
@@ -47,7 +51,8 @@ func isOnlyInstallHandler(app *model.ApplicationRow, handler *model.Handler) boo
 	return handler.Triggers("_install") && !slices.ContainsFunc(app.Document.Handlers, isOther)
 }
 
-// dueTriggers returns the due triggers of the current application, except for those that another change handles.
+// dueTriggers returns the due triggers of the current application, except for _uninstall and for those that another
+// change handles.
 func (p *planner) dueTriggers() []model.DueTrigger {
 	return slices.DeleteFunc(slices.Clone(appliedRow(p.r, p.host.ID).Due), func(trigger model.DueTrigger) bool {
 		handles := func(task model.Task) bool { return isCausedBy(&task, trigger) }
@@ -55,7 +60,8 @@ func (p *planner) dueTriggers() []model.DueTrigger {
 			return change.OrderNum >= trigger.Change && slices.ContainsFunc(lookup.WithTasks(p.r, change).Tasks, handles)
 		}
 
-		return trigger.AppID != p.app.ID || slices.ContainsFunc(responsibleChanges(p.r, p.host.ID), isUnderWay)
+		return trigger.AppID != p.app.ID || trigger.Name == onUninstall ||
+			slices.ContainsFunc(responsibleChanges(p.r, p.host.ID), isUnderWay)
 	})
 }
 
@@ -88,7 +94,7 @@ func (p *planner) catchUp(keys []string, appliesAll bool) {
 // change, or if it applies a resource that may read the key.
 func (p *planner) delivers(due model.DueTrigger) bool {
 	isOwn := func(change *model.Change) bool { return change.OrderNum == due.Change }
-	if slices.ContainsFunc(UnresolvedChanges(p.r, p.host.ID), isOwn) {
+	if slices.ContainsFunc(p.failedChanges(), isOwn) {
 		return true
 	}
 
@@ -99,33 +105,16 @@ func (p *planner) delivers(due model.DueTrigger) bool {
 	})
 }
 
-// resolvedScripts returns the doneKey of each script or command in a failed change whose handler no longer needs it.
-// Running it again could do harm.
-func resolvedScripts(r state.Reader, old *model.Change) map[string]bool {
-	// An interrupted action is not recorded as due, and neither is _uninstall.
-	if !old.Failed() || slices.ContainsFunc(old.Tasks, func(task model.Task) bool { return task.IsInterrupted() }) {
-		return nil
+// leavesNothingUnsent reports whether a draft that finishes the current application leaves the machine with all of its
+// values: either the backlog has every resource that differs, or the last comparison has found none that is held back.
+func (p *planner) leavesNothingUnsent(unfinished *backlog) bool {
+	if p.finishing == nil {
+		return false
 	}
 
-	due := appliedRow(r, old.HostID).Due
-	return doneKeys(slices.DeleteFunc(slices.Clone(old.Tasks), func(task model.Task) bool {
-		isDue := slices.ContainsFunc(due, func(trigger model.DueTrigger) bool {
-			return isCausedBy(&task, trigger) && !slices.Contains(trigger.Done, targetOf(&task).String())
-		})
-
-		isScript := len(task.Triggers) > 0 && task.Action == actionRun && !task.IfNotified
-		return !isScript || isDue || slices.Contains(task.Triggers, "_uninstall")
-	}))
-}
-
-// retriedTriggers returns the triggers that a task still handles in a retry of the change old. The retry doesn't
-// deliver the value of a later change.
-func retriedTriggers(r state.Reader, old *model.Change, task *model.Task) []string {
-	return slices.DeleteFunc(slices.Clone(task.Triggers), func(name string) bool {
-		return slices.ContainsFunc(appliedRow(r, old.HostID).Due, func(due model.DueTrigger) bool {
-			return due.AppID == task.AppID && due.Name == name && due.Undelivered && due.Change > old.OrderNum
-		})
-	})
+	behind, isBehind := state.Get[model.NotAppliedRow](p.r, p.host.ID)
+	isCompared := isBehind && !appliedRow(p.r, p.host.ID).Compare
+	return unfinished.applied != nil || (isCompared && !slices.Contains(behind.Unsent, p.app.Name))
 }
 
 // DueAfter returns a host's due triggers after a change has ended, or was deleted before it was sent. It doesn't modify
@@ -140,7 +129,9 @@ func DueAfter(due []model.DueTrigger, change *model.Change) []model.DueTrigger {
 	for _, id := range slices.SortedFunc(maps.Keys(actions), compareTriggers) {
 		at := slices.IndexFunc(due, func(other model.DueTrigger) bool { return id == triggerID{other.AppID, other.Name} })
 		isUnfinished := slices.ContainsFunc(actions[id], func(task *model.Task) bool { return task.Status() != model.TaskOK })
-		if at < 0 && isUnfinished {
+
+		// An installation can fail after its handlers have succeeded, and must then not repeat them.
+		if at < 0 && (isUnfinished || (id.name == "_install" && change.Failed())) {
 			at = len(due)
 			due = append(due, model.DueTrigger{AppID: id.appID, Name: id.name})
 		}
@@ -170,8 +161,8 @@ func neededActions(change *model.Change) map[triggerID][]*model.Task {
 		isHandled := task.Status() == model.TaskOK && (task.Changed || task.Type == model.TypeServices)
 		isNeeded := !task.IfNotified || notified[task.Handles] || task.Attempted() || isHandled
 		for _, name := range task.Triggers {
-			// An application that returns to the host must not finish its uninstallation.
-			if id := (triggerID{task.AppID, name}); isNeeded && id.name != "_uninstall" {
+			// A teardown keeps track of its own progress.
+			if id := (triggerID{task.AppID, name}); isNeeded && (name != onUninstall || !change.Teardown) {
 				actions[id] = append(actions[id], task)
 			}
 		}
@@ -194,7 +185,7 @@ func recordActions(trigger *model.DueTrigger, change *model.Change, actions []*m
 		isDone[action] = true
 	}
 
-	// Only a user can decide whether an interrupted action must run again, and then retries its change.
+	// Only a user can decide whether an interrupted action must run again: see ReopenInterrupted.
 	for _, task := range actions {
 		isDone[targetOf(task).String()] = task.Status() == model.TaskOK || task.IsInterrupted()
 	}
@@ -209,10 +200,15 @@ func recordActions(trigger *model.DueTrigger, change *model.Change, actions []*m
 	trigger.Done = slices.DeleteFunc(slices.Sorted(maps.Keys(isDone)), func(action string) bool { return !isDone[action] })
 }
 
-// StillDue returns the triggers in applied.Due for which the host's applications have an action left.
+// StillDue returns the triggers in applied.Due for which the host's applications have an action left. An
+// application whose removal has failed keeps all of them, because it may yet leave or return.
 func StillDue(latest state.Reader, applied *model.AppliedRow) []model.DueTrigger {
 	view := revision.ViewOf(latest, applied.HostID)
 	return slices.DeleteFunc(slices.Clone(applied.Due), func(trigger model.DueTrigger) bool {
+		if isLeaving := indexOfRemoval(applied.Removals, trigger.AppID) >= 0; isLeaving || trigger.Name == onUninstall {
+			return !isLeaving
+		}
+
 		p := plannerOf(view, trigger.AppID)
 		if p != nil && trigger.Name == "_install" {
 			return !slices.Contains(applied.Unfinished, trigger.AppID)
@@ -222,7 +218,34 @@ func StillDue(latest state.Reader, applied *model.AppliedRow) []model.DueTrigger
 			return p == nil
 		}
 
-		p.handle(trigger)
-		return !slices.ContainsFunc(p.draft.Tasks, func(task model.Task) bool { return task.Verb == verbAct })
+		return len(p.actionsFor(trigger)) == 0
+	})
+}
+
+// actionsFor returns the actions that the current application has left for a trigger. It doesn't modify the draft.
+func (p *planner) actionsFor(trigger model.DueTrigger) []model.Task {
+	scratch := *p
+	scratch.draft = Draft{Contents: map[int][]byte{}}
+	scratch.done = map[string]int{}
+	scratch.handle(trigger)
+	return slicesx.Filter(scratch.draft.Tasks, func(task model.Task) bool { return task.Verb == verbAct })
+}
+
+// WithUndecided returns applied.Due, and the triggers in earlier that a decision about an interrupted action can make
+// due again. Only they say which other actions have succeeded.
+func WithUndecided(r state.Reader, applied *model.AppliedRow, earlier []model.DueTrigger) []model.DueTrigger {
+	if len(earlier) == len(applied.Due) {
+		return earlier
+	}
+
+	var uncertain []model.Task
+	for _, change := range slicesx.Filter(FailedChanges(r, applied.HostID), hasUncertainAction) {
+		uncertain = append(uncertain, slicesx.Filter(change.Tasks, isUncertain)...)
+	}
+
+	return slicesx.Filter(earlier, func(trigger model.DueTrigger) bool {
+		isSame := func(due model.DueTrigger) bool { return due.AppID == trigger.AppID && due.Name == trigger.Name }
+		handles := func(task model.Task) bool { return isCausedBy(&task, trigger) }
+		return slices.ContainsFunc(applied.Due, isSame) || slices.ContainsFunc(uncertain, handles)
 	})
 }

@@ -93,17 +93,17 @@ func (e edit) draft() Draft {
 		p.draft.Installs = []string{p.app.ID}
 	}
 
-	e.addHandlers(handled)
+	e.addHandlers(handled, unfinished)
 	p.addReactions()
 	return p.draft
 }
 
 // addHandlers adds the handlers for some keys. An edit by a user also runs the handlers that are still due.
-func (e edit) addHandlers(keys []string) {
+func (e edit) addHandlers(keys []string, unfinished *backlog) {
 	if e.byMachine {
 		e.after.handlers(keys...)
 	} else {
-		e.after.catchUp(keys, e.all)
+		e.after.catchUp(keys, e.all || e.after.leavesNothingUnsent(unfinished))
 	}
 }
 

@@ -23,6 +23,7 @@ type failure struct {
 	isExpansion bool        // the application could not be rendered
 	mustRun     bool        // it is a handler's run of a command, which applying the command doesn't make up for
 	isUncertain bool        // it is an interrupted run of a command, which a new version doesn't resolve
+	isRemoval   bool        // its change was to uninstall the application
 	handles     string      // the notification that stays due, or ""
 	// Action describes the task if it is an action, such as a restart, of a change that began on the machine. Otherwise it
 	// is nil.
@@ -59,9 +60,10 @@ func (s FailureSet) Has(t *model.Task) bool {
 
 // Failures returns the unresolved task failures of a machine.
 //
-// A failure is resolved by a later successful task that does the same thing or applies the resource, and by a retry of
-// its change. It also stops counting if it concerns running a file or command that is gone, or an expansion that now
-// succeeds. Applying a command doesn't run it, so that doesn't resolve a handler's unconditional run.
+// A failure is resolved by a later successful task that does the same thing or applies the resource, by a retry of its
+// change, and by uninstalling its application. It also stops counting if it concerns running a file or command that is
+// gone, or an expansion that now succeeds. Applying a command doesn't run it, so that doesn't resolve a handler's
+// unconditional run.
 func Failures(r state.Reader, i *model.MachineRow) FailureSet {
 	left, oldest := recordedFailures(r, i)
 	if len(left) == 0 {
@@ -70,9 +72,18 @@ func Failures(r state.Reader, i *model.MachineRow) FailureSet {
 
 	view := revision.ViewOf(r, i.HostID)
 	deleteUndeclared(view, i.HostID, left)
-	maps.DeleteFunc(left, func(_ Subject, f failure) bool {
-		isUninstalled := f.isUncertain && !state.Any[model.InstallationRow](view, model.InstallationOf(i.HostID, f.AppID))
-		return isUninstalled || (f.isExpansion && expansionError(view, i.HostID, f.AppID) == nil)
+	isInstalled := func(f failure) bool {
+		return state.Any[model.InstallationRow](view, model.InstallationOf(i.HostID, f.AppID))
+	}
+	maps.DeleteFunc(left, func(key Subject, f failure) bool {
+		switch {
+		case f.isRemoval && key.Action != "": // it is owed only while the application is absent
+			return isInstalled(f)
+		case f.isUncertain:
+			return !isInstalled(f)
+		}
+
+		return f.isExpansion && expansionError(view, i.HostID, f.AppID) == nil
 	})
 
 	counter, ok := state.Get[model.ChangeCounter](r, i.HostID)
@@ -144,7 +155,7 @@ func recordedFailures(r state.Reader, machine *model.MachineRow) (failures Failu
 
 // newFailure describes the failed task t of change c. started says whether the agent ran any task of the change.
 func newFailure(c *model.Change, t *model.Task, action string, started bool) failure {
-	f := failure{Num: c.OrderNum, Change: c.ID, AppID: t.AppID, handles: t.Handles}
+	f := failure{Num: c.OrderNum, Change: c.ID, AppID: t.AppID, handles: t.Handles, isRemoval: c.Removes(t.AppID)}
 	switch t.Type {
 	case typeExecutables:
 		f.runs = resourceKey{model.TypeFiles, t.Resource}
@@ -168,9 +179,14 @@ func newFailure(c *model.Change, t *model.Task, action string, started bool) fai
 
 // resolveFailures removes the failures that a later change has resolved.
 func resolveFailures(left FailureSet, c *model.Change) {
-	if c.Retries != "" {
-		maps.DeleteFunc(left, func(_ Subject, f failure) bool { return f.Change == c.Retries })
+	isRemoved := map[string]bool{}
+	for _, removal := range c.Removals {
+		isRemoved[removal.AppID] = hasRemoved(c, removal.AppID)
 	}
+
+	maps.DeleteFunc(left, func(_ Subject, f failure) bool {
+		return slices.Contains(c.Retries, f.Change) || (f.Num < c.OrderNum && isRemoved[f.AppID])
+	})
 
 	done := map[Subject]string{} // the verb of each task that has succeeded, by its subject
 	for k := range c.Tasks {

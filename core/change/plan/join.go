@@ -18,13 +18,17 @@ type part struct {
 // join appends the parts to the draft, and describes it.
 func (d *Draft) join(parts []part) {
 	// The agent stops at the first failure, so an application that cannot be expanded goes last.
-	isFailure := func(p part) bool { return p.Tasks[0].Type == typeApplications }
+	isFailure := func(p part) bool { return len(p.Tasks) > 0 && p.Tasks[0].Type == typeApplications }
 	parts = slices.Concat(slices.DeleteFunc(slices.Clone(parts), isFailure),
 		slices.DeleteFunc(parts, func(p part) bool { return !isFailure(p) }))
 
 	var descriptions, firstDescriptions []string
 	for _, p := range parts {
 		d.append(p.Draft, func(*model.Task) bool { return true })
+		if len(p.Tasks) == 0 {
+			continue
+		}
+
 		d.Attempt = max(d.Attempt, p.Attempt)
 		descriptions = append(descriptions, p.Description)
 		firstDescriptions = append(firstDescriptions, cmp.Or(p.FirstDescription, p.Description))
@@ -80,7 +84,21 @@ func (d *Draft) append(other Draft, keep func(*model.Task) bool) {
 	d.Warnings = model.Union(d.Warnings, other.Warnings)
 	d.Conflict = cmp.Or(d.Conflict, other.Conflict)
 	d.Installs = model.Union(d.Installs, other.Installs)
-	d.Retries = cmp.Or(other.Retries, d.Retries)
+	for _, removal := range other.Removals {
+		if indexOfRemoval(d.Removals, removal.AppID) < 0 {
+			d.Removals = append(d.Removals, removal)
+		}
+	}
+}
+
+// without returns the draft without the tasks that do the same as one of omitted.
+func (d *Draft) without(omitted []model.Task) Draft {
+	isOmitted := doneKeys(omitted)
+	rest := *d
+	rest.Tasks = nil
+	rest.Contents = nil
+	rest.append(*d, func(task *model.Task) bool { return !isOmitted[doneKey(task)] })
+	return rest
 }
 
 // GuardsFirst returns the draft with its guards moved to the front, so that they can stop it before anything changes.

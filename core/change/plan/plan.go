@@ -35,14 +35,17 @@ type Draft struct {
 	Tasks       []model.Task
 	Contents    map[int][]byte // by orderNum; none for a verbatim file, whose content is stored already
 
-	Installs  []string          // IDs of the applications that it installs
-	Retries   string            // id of the change that it retries
+	Installs  []string        // IDs of the applications that it installs
+	Removals  []model.Removal // the applications that it uninstalls
+	Kind      model.ChangeKind
 	Secrets   []model.Owner     // owners of the secrets that the renderings read
 	Warnings  []string          // about resources that other applications describe differently
 	Conflict  string            // the first of the warnings that is about two applications that would undo each other
 	templates map[string]string // what files and entries are rendered from, by doneKey; "": nothing was uploaded
 
 	// For a retry, see the fields of model.Change with these names.
+	Retries          []string
+	Finishes         model.FailedWork
 	Attempt          int
 	FirstDescription string
 
@@ -94,9 +97,17 @@ type planner struct {
 	next revision.View
 	// arriving has the IDs of the installations that the same change installs.
 	arriving map[string]bool
+	// finishing is set if the draft must finish the current application, even if nothing about it was edited.
+	finishing *unfinishedWork
+	isLeaving bool // the current application is being uninstalled
 
 	former   Reactions  // the reactions before an edit
 	reacting []reacting // the applications that have resources in the draft
+}
+
+// newHostPlanner begins a draft that has no current application yet.
+func newHostPlanner(r revision.View, host *model.HostRow) *planner {
+	return &planner{r: r, next: r, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
 }
 
 // newPlanner begins a draft for an application on a host. It returns nil if host or application was deleted.
@@ -168,7 +179,9 @@ func Apply(r revision.View, installation *model.InstallationRow) Draft {
 		return Draft{}
 	}
 
-	return p.applyExcept(nil)
+	draft := p.applyExcept(nil)
+	draft.Kind = model.ChangeAction
+	return draft
 }
 
 // applyExcept returns a separate draft that applies all resources of the current application except the specified ones.
@@ -210,7 +223,9 @@ func Reapply(r revision.View, hostID string) Draft {
 		return Draft{}
 	}
 
-	p := &planner{r: r, next: r, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
+	p := newHostPlanner(r, host)
+	p.draft.Kind = model.ChangeReapply
+	p.draft.Removals = OwedRemovals(r, hostID) // releasing their leftovers ends them, without _uninstall
 	restartTriggers := p.removeLeftovers()
 	services := map[string]*model.Service{}
 	var failures []model.Task
@@ -325,6 +340,16 @@ func (p *planner) add(t model.Task) int {
 // doneKey identifies what a task does. A draft normally has one task for each key.
 func doneKey(t *model.Task) string {
 	return t.Type + "\x00" + t.Resource + "\x00" + t.Verb + "\x00" + t.Action
+}
+
+// doneKeys returns the set of the doneKey of each task.
+func doneKeys(tasks []model.Task) map[string]bool {
+	keys := map[string]bool{}
+	for i := range tasks {
+		keys[doneKey(&tasks[i])] = true
+	}
+
+	return keys
 }
 
 // want adds a task that brings a resource into the state want and then watches it, unless the draft already has that

@@ -10,7 +10,6 @@ import (
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/resolve"
-	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -524,18 +523,5 @@ func TestDemoLoadBalancer(t *testing.T) {
 	w.Set(w.Context(h, "Cluster-LoadBalancer"), model.Setting{Key: "upstream", Value: coretest.Value(`["10.0.0.2:80"]`)})
 	if got := w.Steps(h); got != "apply files /etc/nginx/nginx.conf, act services nginx restart" {
 		t.Errorf("upstream changed: %s", got)
-	}
-}
-
-func TestRepeatedRetriesRestartAServiceOnce(t *testing.T) {
-	t.Parallel()
-	w := coretest.NewSynced(t)
-	view := revision.ViewOf(w.DB.Local(), w.HostID)
-	host, _ := state.Get[model.HostRow](view, w.HostID)
-	service := model.Task{Type: model.TypeServices, Resource: "httpd", Verb: "apply", Restart: []int{0}}
-	restart := model.Task{Type: model.TypeServices, Resource: "httpd", Verb: "act", Action: "restart"}
-	failed := &model.Change{Tasks: []model.Task{{Outcome: model.OutcomeOK, Changed: true}, service, restart}}
-	if tasks := plan.Retry(view, host, failed, false).Tasks; len(tasks) != 2 {
-		t.Errorf("got %+v, want the service and one restart", tasks)
 	}
 }

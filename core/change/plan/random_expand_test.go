@@ -226,7 +226,7 @@ func (x *expanding) check(byMachine bool) {
 		x.note("  -> %s", coretest.TaskLine(x.T, c.Tasks))
 		for _, t := range c.Tasks {
 			resource := t.Type + " " + t.Resource
-			if t.Verb == plan.VerbRelease && (byMachine || (failed[t.Origin.Application] && c.Retries == "") ||
+			if t.Verb == plan.VerbRelease && (byMachine || (failed[t.Origin.Application] && len(c.Retries) == 0) ||
 				declared["a"][resource] || declared["b"][resource]) {
 				x.T.Fatalf("%s is released", resource)
 			}

@@ -278,10 +278,10 @@ func (p *planner) addRestarts() {
 // addReactionsOf adds tasks for the current application's reactions, which are the actions that its handlers run when a
 // resource changes. It adds the ones for which wanted returns true and that may be due: because a task in the draft
 // notifies them, a failed change left them due, or their target is being reapplied. Only the machine knows whether a
-// resource really changes, so the tasks are conditional. Nothing is added to an empty draft.
+// resource really changes, so the tasks are conditional. An empty draft gets them only if it finishes failed work.
 func (p *planner) addReactionsOf(wanted func(Reaction) bool) {
 	own := p.reactions()
-	if len(own.All) == 0 || len(p.draft.Tasks) == 0 {
+	if len(own.All) == 0 || (len(p.draft.Tasks) == 0 && p.finishing == nil && !p.isLeaving) {
 		return
 	}
 
@@ -331,7 +331,8 @@ func (p *planner) notifyingAddresses() map[string][]string {
 	return addresses
 }
 
-// overdueNotifications returns the notifications whose actions have failed or were skipped.
+// overdueNotifications returns the notifications whose actions have failed or were skipped. An application that leaves
+// owes only those of its uninstallation.
 func (p *planner) overdueNotifications() map[string]bool {
 	due := map[string]bool{}
 	if !state.Any[model.Change](p.r, model.FailedChangesOf(p.host.ID)) {
@@ -339,7 +340,9 @@ func (p *planner) overdueNotifications() map[string]bool {
 	}
 
 	for _, f := range HostFailures(p.r, p.host.ID) {
-		due[f.handles] = true
+		if f.isRemoval || !p.isLeaving {
+			due[f.handles] = true
+		}
 	}
 
 	return due

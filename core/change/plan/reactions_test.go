@@ -5,9 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
-	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
@@ -50,25 +49,20 @@ const reloadingShop = `{"format": 2, "name": "shop",
 	"handlers": [{"on": ["file://old", "file://main"],
 		"do": [{"action": "execute", "resource": "resource://commands/reload"}]}]}`
 
-func TestRetryOmitsTheHandlerOfAFinishedUninstallation(t *testing.T) {
+func TestRetriedUninstallationRunsOnlyTheCommandsThatTheMachineHas(t *testing.T) {
 	t.Parallel()
-	w := newAdapting(t, reloadingShop)
-	w.Finish(w.HostID)
-	w.uninstall("shop")
-	failed := *w.Change(w.HostID)
-	failed.Tasks = slices.DeleteFunc(slices.Clone(failed.Tasks), func(task model.Task) bool { return !task.IfNotified })
-	retried := func() int {
-		host, _ := state.Get[model.HostRow](w.DB.Local(), w.HostID)
-		return len(plan.Retry(revision.ViewOf(w.DB.Local(), w.HostID), host, &failed, false).Tasks)
-	}
+	for succeeded, wantsRun := range []bool{true, false} { // the command is released first
+		w := newAdapting(t, reloadingShop)
+		w.Finish(w.HostID)
+		w.uninstall("shop")
+		num := w.Change(w.HostID).OrderNum
+		partly(w.World, w.HostID, succeeded)
+		w.Do(func(tx *state.Tx) error { return coretest.Err(delivery.RetryChange(tx, w.Org, w.HostID, num, false)) })
 
-	if retried() != 1 {
-		t.Error("the retry omits a command that the machine still has")
-	}
-
-	w.Finish(w.HostID)
-	if retried() != 0 {
-		t.Error("the retry runs a command that the machine has released")
+		runs := slices.ContainsFunc(w.Change(w.HostID).Tasks, func(task model.Task) bool { return task.IfNotified })
+		if runs != wantsRun {
+			t.Errorf("after %d tasks, the retry is %s", succeeded, w.Steps(w.HostID))
+		}
 	}
 }
 

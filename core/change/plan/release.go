@@ -10,29 +10,36 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// uninstall plans to remove the current application from the host. If runHandlers is true and its installation has
-// succeeded, its _uninstall handlers run first. Its resources are then released: the agent restores what it found
-// before it managed them, or with purge removes them even if they existed before. A resource that another application
-// also declares is applied according to that application instead.
-func (p *planner) uninstall(runHandlers, purge bool) Draft {
+// uninstall plans to remove the current application from the host. If its installation has succeeded, its _uninstall
+// handlers run first. Its resources are then released: the agent restores what it found before it managed them, or with
+// Purge removes them even if they existed before. A resource that another application also declares is applied
+// according to that application instead.
+func (p *planner) uninstall(how model.Removal) Draft {
+	p.isLeaving = true
 	p.draft.Description = "Uninstall application " + p.app.Name
-	if purge {
+	if how.Purge {
 		p.draft.Description = "Uninstall and purge application " + p.app.Name
 	}
 
-	if runHandlers && !isInstallationDue(p.r, p.host.ID, p.app.ID) {
-		p.handlers("_uninstall")
-		p.dropWithheldUpdates()
-		clear(p.done) // lets another application apply files that the handlers have already written
+	if !how.SkipHandlers && !isInstallationDue(p.r, p.host.ID, p.app.ID) {
+		p.addUninstallHandlers(how.Started)
 	}
 
 	why := uninstalled
-	if purge {
+	if how.Purge {
 		why = purged
 	}
 
 	// Also release what earlier, unfinished changes have left on the machine.
-	p.beginRemoval(p.findBacklog(&p.app.Document, true).withLeftovers(p.app.Document.Resources()), why).finish()
+	resources := p.findBacklog(&p.app.Document, true).withLeftovers(p.app.Document.Resources())
+	if how.Started {
+		resources = p.withoutReleased(resources)
+	}
+
+	p.beginRemoval(resources, why).finish()
+	if how.Started {
+		p.dropReleasedCommands()
+	}
 
 	// The application's health checks test what is being removed, so they would fail.
 	p.dropChecks()

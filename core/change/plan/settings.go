@@ -122,12 +122,12 @@ func (e edit) settingsDraft() Draft {
 		causes = append(causes, e.applyIfAffected(res, unfinished)...)
 	}
 
-	if len(causes) == 0 { // unfinished work waits for an edit that changes something here
+	if len(causes) == 0 && p.finishing == nil { // unfinished work waits for an edit that changes something here
 		return Draft{}
 	}
 
 	removal.finishEdit()
-	e.addHandlers(handled)
+	e.addHandlers(handled, unfinished)
 	what := "Update files of"
 	if len(handled) > 0 {
 		what = "Run handlers of"
@@ -136,8 +136,12 @@ func (e edit) settingsDraft() Draft {
 	}
 
 	slices.Sort(causes)
-	p.draft.Description = what + " application " + p.app.Name + ": " +
-		strings.Join(slices.Compact(causes), ", ") + " changed"
+	p.draft.Description = "Apply application " + p.app.Name
+	if len(causes) > 0 {
+		p.draft.Description = what + " application " + p.app.Name + ": " +
+			strings.Join(slices.Compact(causes), ", ") + " changed"
+	}
+
 	p.addWarnings()
 
 	return p.draft

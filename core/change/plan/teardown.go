@@ -22,7 +22,7 @@ func Teardown(view revision.View) Draft {
 	// Planning toward a view without applications keeps them from handing shared resources over to each other.
 	empty := view.Earlier(absent)
 	progress := teardownProgressOf(view)
-	draft := Draft{Description: "Uninstall all applications"}
+	draft := Draft{Description: "Uninstall all applications", Removals: OwedRemovals(view, view.HostID())}
 	for _, installed := range slices.Backward(installations) {
 		if p := newPlanner(view, installed); p != nil {
 			p.next = empty
@@ -84,12 +84,12 @@ func (t teardownProgress) addApplication(draft *Draft, p *planner) {
 	}
 
 	if !t.started[p.installation.AppID] {
-		draft.append(p.uninstall(true, false), func(*model.Task) bool { return true })
+		draft.append(p.uninstall(model.Removal{}), func(*model.Task) bool { return true })
 		return
 	}
 
 	// The _uninstall handlers go first, so they have succeeded. They may need files that are gone by now.
-	rest := p.uninstall(false, false)
+	rest := p.uninstall(model.Removal{SkipHandlers: true})
 	isDone := func(task *model.Task) bool { return task.Verb == VerbRelease && t.applied[keyOfTask(task)] == nil }
 	if slices.ContainsFunc(rest.Tasks, func(task model.Task) bool { return task.Verb == VerbRelease && !isDone(&task) }) {
 		draft.append(rest, func(task *model.Task) bool { return !isDone(task) })

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // startHost starts a host's turn (its share of a rollout's work), or retries a failed host. decided is a copy of its
@@ -114,18 +115,18 @@ func queueRetries(tx *state.Tx, row *model.RolloutHostRow) error {
 		if reason := plan.DecisionReason(tx, change); reason != "" && !slices.Contains(row.Changes, change.OrderNum) {
 			return errors.New(reason)
 		}
-
-		if _, err := delivery.RetryChange(tx, row.OrgID, row.HostID, change.OrderNum, false); err != nil {
-			return err
-		}
 	}
 
-	if len(failed) > 0 || newDriftReason(tx, row) == "" {
+	host, _ := state.Get[model.HostRow](tx, row.HostID) // it has a machine
+	if len(failed) > 0 {
+		return delivery.RetryChanges(tx, host, failed)
+	}
+
+	if newDriftReason(tx, row) == "" {
 		return nil
 	}
 
 	row.Failing = model.FailingThis
-	host, _ := state.Get[model.HostRow](tx, row.HostID) // it has a machine
 	return restoreDrift(tx, host, func(d *model.DriftRow) bool { return failsTurn(tx, row, d) })
 }
 
@@ -307,19 +308,12 @@ func retryChanges(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Chan
 	unresolved := slices.ContainsFunc(plan.FailedChanges(tx, row.HostID), func(failed *model.Change) bool {
 		return failed.OrderNum >= changes[0].OrderNum
 	})
-
-	for _, change := range changes {
-		if !change.Failed() || !unresolved {
-			continue
-		}
-
-		// Passing false also repeats a task that was interrupted.
-		if _, err := delivery.RetryChange(tx, row.OrgID, row.HostID, change.OrderNum, false); err != nil {
-			return err
-		}
+	if !unresolved {
+		return nil
 	}
 
-	return nil
+	host, _ := state.Get[model.HostRow](tx, row.HostID) // it has a machine
+	return delivery.RetryChanges(tx, host, slicesx.Filter(changes, (*model.Change).Failed))
 }
 
 // withdraw cancels the work that a host has not started. A requested retry of a failed host is dropped.

@@ -55,8 +55,12 @@ func (s status) checkPredecessors(r state.Reader, env *model.EnvironmentRow, ove
 
 // revisionsRolloutOf returns the rollout of the revisions that a change delivers, or retries. It may return nil.
 func revisionsRolloutOf(r state.Reader, change *model.Change) *model.RolloutRow {
-	for ok := true; ok; change, ok = state.Get[model.Change](r, change.Retries) {
-		if ro, exists := state.Get[model.RolloutRow](r, change.Rollout); exists && len(ro.Revisions) > 0 {
+	if ro, exists := state.Get[model.RolloutRow](r, change.Rollout); exists && len(ro.Revisions) > 0 {
+		return ro
+	}
+
+	for _, retried := range slices.Backward(state.GetAll[model.Change](r, change.Retries)) {
+		if ro := revisionsRolloutOf(r, retried); ro != nil {
 			return ro
 		}
 	}

@@ -25,9 +25,14 @@ type repairing string
 
 // hostRepair is what a repair has found on one host. The host's turn does whatever is left of it, and nothing else.
 type hostRepair struct {
-	Failed   []string `json:"failed,omitempty"`   // IDs of changes
-	Canceled []string `json:"canceled,omitempty"` // IDs of rollouts
-	Drift    []string `json:"drift,omitempty"`    // keys of rows
+	Failed     []string `json:"failed,omitempty"`     // IDs of changes
+	Unfinished []string `json:"unfinished,omitempty"` // IDs of applications without a failed change
+	Canceled   []string `json:"canceled,omitempty"`   // IDs of rollouts
+	Drift      []string `json:"drift,omitempty"`      // keys of rows
+}
+
+func (h hostRepair) failedWork() model.FailedWork {
+	return model.FailedWork{Changes: h.Failed, AppIDs: h.Unfinished}
 }
 
 func (h hostRepair) withdraws() bool { return len(h.Canceled) > 0 }
@@ -139,7 +144,7 @@ func (p *Repairs) Preview(tx *state.Tx) error {
 
 // failingIn is like delivery.FailingIn. In a repair, a host that was failing before goes last, and stops no other host.
 func failingIn(r state.Reader, ro *model.RolloutRow, hostID string) model.Failing {
-	if isRepair(ro) && len(workOf(r, ro, hostID).Failed) > 0 {
+	if isRepair(ro) && !workOf(r, ro, hostID).failedWork().IsZero() {
 		return model.FailingOther
 	}
 
@@ -154,7 +159,7 @@ func repairHost(tx *state.Tx, ro *model.RolloutRow, host *model.HostRow) error {
 
 	work := workOf(tx, ro, host.ID)
 	if work.withdraws() {
-		if err := delivery.Withdraw(tx, host, work.Canceled, work.Failed); err != nil {
+		if err := delivery.Withdraw(tx, host, work.Canceled, work.failedWork()); err != nil {
 			return err
 		}
 
@@ -162,7 +167,7 @@ func repairHost(tx *state.Tx, ro *model.RolloutRow, host *model.HostRow) error {
 	}
 
 	// The drift goes first, because it may have caused the failures.
-	failed := plan.FailedWork(revision.ViewOf(tx, host.ID), host, work.Failed)
+	failed := plan.Finish(revision.ViewOf(tx, host.ID), host, work.failedWork())
 	err := restoreDrift(tx, host, func(drift *model.DriftRow) bool {
 		return work.hasDrift(drift) && !slices.ContainsFunc(failed.Tasks, func(task model.Task) bool {
 			return drift.IsOf(&task) && task.Verb == plan.VerbApply
@@ -172,7 +177,7 @@ func repairHost(tx *state.Tx, ro *model.RolloutRow, host *model.HostRow) error {
 		return err
 	}
 
-	if _, err := delivery.QueueChange(tx, host.ID, failed); err != nil || len(delivery.OwnChanges(tx)) > 0 {
+	if err := delivery.QueueFailedWork(tx, host, work.failedWork()); err != nil || len(delivery.OwnChanges(tx)) > 0 {
 		return err
 	}
 

@@ -234,23 +234,30 @@ func (p *Repairs) addHost(id string, canceled []*model.UnreleasedRow) {
 	canceled = slices.DeleteFunc(slices.Clone(canceled), func(u *model.UnreleasedRow) bool {
 		return !slices.Contains(revision.PositionOf(p.State, id), u.Rollout)
 	})
-	if len(failed)+len(drift)+len(canceled) == 0 || !delivery.HasMachine(p.State, id) {
+	_, isBehind := state.Get[model.NotAppliedRow](p.State, id)
+	hasTrouble := len(failed)+len(drift)+len(canceled) > 0
+	if (!hasTrouble && !isBehind) || !delivery.HasMachine(p.State, id) {
 		return
 	}
 
 	host, _ := state.Get[model.HostRow](p.State, id) // it has a machine
 	apps := p.applicationsOn(id)
 	if host.Observed {
-		p.leave(host, "it is observed")
+		if hasTrouble {
+			p.leave(host, "it is observed")
+		}
+
 		return
 	}
 
+	appsAndRemovals := slices.Concat(apps, p.removalsOn(id, apps))
 	work := hostRepair{
-		Failed:   p.failedWork(host, apps, failed),
-		Canceled: p.canceledWork(host, apps, canceled),
-		Drift:    p.driftWork(host, apps, drift),
+		Failed:     p.failedWork(host, appsAndRemovals, failed),
+		Unfinished: p.unfinishedWork(host, appsAndRemovals),
+		Canceled:   p.canceledWork(host, apps, canceled),
+		Drift:      p.driftWork(host, apps, drift),
 	}
-	if len(work.Failed)+len(work.Canceled)+len(work.Drift) > 0 && !p.isUnderWay(id, work) {
+	if len(work.Failed)+len(work.Unfinished)+len(work.Canceled)+len(work.Drift) > 0 && !p.isUnderWay(id, work) {
 		p.work[id] = work
 	}
 }
@@ -280,6 +287,42 @@ func (p *Repairs) failedWork(host *model.HostRow, apps []string, failed []*model
 	return ids
 }
 
+// removalsOn returns the IDs of the applications whose failed removal from a host the request finishes. Nothing says
+// who had assigned a deleted application, so it counts if the request repairs other applications (apps) on the host.
+func (p *Repairs) removalsOn(hostID string, apps []string) (ids []string) {
+	if p.IsPartial || p.isHotfix() || revision.TrackOfHost(p.State, hostID) != model.TrackID(p.EnvID) {
+		return nil
+	}
+
+	for _, removal := range plan.OwedRemovals(revision.ViewOf(p.State, hostID), hostID) {
+		_, exists := state.Get[model.ApplicationRow](p.State, removal.AppID)
+		if p.Site == "" || p.Owns(removal.AppID) || (!exists && len(apps) > 0) {
+			ids = append(ids, removal.AppID)
+		}
+	}
+
+	return ids
+}
+
+// unfinishedWork returns the IDs of the applications among apps that a host has to finish without a failed change.
+func (p *Repairs) unfinishedWork(host *model.HostRow, apps []string) []string {
+	behind, isBehind := state.Get[model.NotAppliedRow](p.State, host.ID)
+	if !isBehind || len(apps) == 0 {
+		return nil
+	}
+
+	ids := slices.DeleteFunc(plan.UnfinishedWithoutFailure(p.State, host), func(id string) bool {
+		return !slices.Contains(apps, id)
+	})
+
+	// The time of the failure was deleted with its change.
+	if len(ids) == 0 || !p.admit(host, model.RepairRetry, behind.Message, time.Unix(1, 0)) {
+		return nil
+	}
+
+	return ids
+}
+
 // isTakenOver reports whether the request's edits or an open change will finish a failed change.
 func (p *Repairs) isTakenOver(failed *model.Change) bool {
 	if p.Edits != nil && delivery.FailingIn(p.State, p.Edits, failed.HostID) == model.FailingThis {
@@ -287,7 +330,7 @@ func (p *Repairs) isTakenOver(failed *model.Change) bool {
 	}
 
 	open := state.List[model.Change](p.State, model.OpenChangesOf(failed.HostID))
-	return slices.ContainsFunc(open, func(change *model.Change) bool { return change.Retries == failed.ID })
+	return slices.ContainsFunc(open, func(change *model.Change) bool { return slices.Contains(change.Retries, failed.ID) })
 }
 
 func (p *Repairs) canceledWork(host *model.HostRow, apps []string, canceled []*model.UnreleasedRow) (ids []string) {

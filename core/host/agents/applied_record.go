@@ -5,9 +5,11 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // spareCatalogs is how many catalogs an AppliedRow may have, in addition to two for each application, before they are
@@ -77,7 +79,7 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 			return finishesInstallation(c, appID) && !isBeingInstalled(tx, c.HostID, appID)
 		})
 
-		applied.Due = plan.DueAfter(applied.Due, c)
+		recordUnfinished(applied, c, late)
 		if err := endRepairedDrift(tx, applied, c); err != nil {
 			return err
 		}
@@ -85,16 +87,47 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 		// A NotAppliedRow means that the last comparison found a difference, which this change may have fixed. So may a
 		// change that retries a failed one, whose id is in c.Retries.
 		_, behind := state.Get[model.NotAppliedRow](tx, c.HostID)
-		applied.Compare = applied.Compare || behind || late || c.Failed() || c.Retries != "" || len(c.Warnings) > 0
+		applied.Compare = applied.Compare || behind || late || c.Failed() || len(c.Retries) > 0 || len(c.Warnings) > 0
 
 		// The comparison runs now if it was requested and the host has no other open change. Otherwise the request stays in
 		// the row.
-		applied.Compare = applied.Compare || c.Teardown || len(applied.Due) > 0
+		applied.Compare = applied.Compare || c.Teardown || len(applied.Due)+len(applied.Removals) > 0
 		if err := compareIfIdle(tx, applied); err != nil {
 			return err
 		}
 
 		recordTeardown(tx, applied, c)
+		return nil
+	})
+}
+
+// recordUnfinished updates the installations, removals and handlers that a host owes, after a change has ended or was
+// deleted before it was sent.
+func recordUnfinished(applied *model.AppliedRow, c *model.Change, late bool) {
+	applied.Due = plan.DueAfter(applied.Due, c)
+	applied.Removals = plan.RemovalsAfter(applied.Removals, c, late)
+	for _, appID := range c.Installs {
+		if !late && !finishesInstallation(c, appID) {
+			applied.Unfinished = model.Union(applied.Unfinished, []string{appID})
+		}
+	}
+}
+
+// RecordDecision records that a person retries a failed change, which must have its tasks. Its interrupted actions
+// become due again, unless tookEffect says that they have run.
+func RecordDecision(tx *state.Tx, c *model.Change, tookEffect bool) error {
+	if err := resolveOnce(tx, c, tookEffect); err != nil || plan.DecisionReason(tx, c) == "" {
+		return err
+	}
+
+	row, _ := state.Edit[model.Change](tx, c.ID) // the caller has read it
+	row.Decided = true
+	if err := state.Put(tx, row); err != nil || tookEffect {
+		return err
+	}
+
+	return editApplied(tx, c.HostID, func(applied *model.AppliedRow) error {
+		plan.ReopenInterrupted(tx, applied, c)
 		return nil
 	})
 }
@@ -106,15 +139,17 @@ func BeginInstallations(tx *state.Tx, hostID string, appIDs []string) error {
 	}
 
 	return editApplied(tx, hostID, func(applied *model.AppliedRow) error {
-		applied.Unfinished = model.Union(applied.Unfinished, appIDs)
+		// An application that has not left may not need this installation after all, so its result decides.
+		isNew := func(appID string) bool { return !plan.IsRemovalUnfinished(tx.Untracked(), applied, appID) }
+		applied.Unfinished = model.Union(applied.Unfinished, slicesx.Filter(appIDs, isNew))
 		return nil
 	})
 }
 
-// KeepHandlersDue records that the handlers of an unsent change have yet to run, although a user deletes it.
+// KeepHandlersDue records that the handlers and removals of an unsent change are owed, although a user deletes it.
 func KeepHandlersDue(tx *state.Tx, c *model.Change) error {
 	return editApplied(tx, c.HostID, func(applied *model.AppliedRow) error {
-		applied.Due = plan.DueAfter(applied.Due, lookup.WithTasks(tx, c))
+		recordUnfinished(applied, lookup.WithTasks(tx, c), false)
 		return nil
 	})
 }
@@ -237,10 +272,15 @@ func compareIfIdle(tx *state.Tx, applied *model.AppliedRow) error {
 	}
 
 	applied.Compare = false
+	applied.Removals = plan.StillOwed(revision.ViewOf(tx, applied.HostID), applied)
+	triggers := applied.Due
 	applied.Due = plan.StillDue(tx, applied)
 	differences := plan.NotApplied(tx, applied)
+	applied.Due = plan.WithUndecided(tx, applied, triggers)
 	if len(differences) == 0 {
-		applied.Unfinished = nil
+		applied.Unfinished = slicesx.Filter(applied.Unfinished, func(appID string) bool {
+			return plan.IsRemovalUnfinished(tx, applied, appID)
+		})
 		applied.Exhausted = nil
 		state.Delete[model.NotAppliedRow](tx, applied.HostID)
 		return nil

@@ -238,9 +238,9 @@ func recordOnce(tx *state.Tx, c *model.Change) error {
 	})
 }
 
-// ResolveOnce ends the claims that a change has kept because their outcome is unknown. Call it when a user retries the
+// resolveOnce ends the claims that a change has kept because their outcome is unknown. Call it when a user retries the
 // change, which must have its tasks. tookEffect is set if the user says that the interrupted task has run.
-func ResolveOnce(tx *state.Tx, c *model.Change, tookEffect bool) error {
+func resolveOnce(tx *state.Tx, c *model.Change, tookEffect bool) error {
 	return endClaims(tx, c, func(*model.Task) (ends, hasRun bool) { return true, tookEffect })
 }
 

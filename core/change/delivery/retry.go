@@ -1,0 +1,182 @@
+package delivery
+
+import (
+	"slices"
+
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/document"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/host/instances"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
+)
+
+// RetryChange queues a change that finishes what a processed change has left undone, as the desired state has it now.
+// Set skipInterrupted if the interrupted task is known to have taken effect. It can fail with a NotFound error, or a
+// Conflict error if the change is still open, nothing failed, or the host has no agent.
+func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bool) (*model.Change, error) {
+	host, old, err := changeNumbered(tx, orgID, hostID, num)
+	if err != nil {
+		return nil, err
+	}
+
+	view, err := CurrentView(tx, hostID)
+	if err != nil {
+		return nil, err
+	}
+
+	old = lookup.WithTasks(tx, old)
+	if err := decide(tx, host, old, skipInterrupted); err != nil {
+		return nil, err
+	}
+
+	draft, err := planRetry(view, host, old, skipInterrupted)
+	if err != nil {
+		return nil, err
+	}
+
+	change, err := QueueChange(tx, hostID, draft)
+	if err != nil || change != nil {
+		return change, err
+	}
+
+	// The draft has tasks, so QueueChange declined it because the host has no agent.
+	if err := instances.CheckHasAgent(tx, host); err != nil {
+		return nil, err
+	}
+
+	return nil, document.NoMachine(model.Conflict, host)
+}
+
+// decide records that a person wants a change retried, or returns a Conflict error if it can't be.
+func decide(tx *state.Tx, host *model.HostRow, old *model.Change, skipInterrupted bool) error {
+	switch {
+	case !old.Done:
+		return model.Errorf(model.Conflict, "change %d is not processed yet: wait for it to end", old.OrderNum)
+	case old.Teardown:
+		return model.Errorf(model.Conflict, "change %d is part of retiring host %q: run muster host retire again",
+			old.OrderNum, host.Name)
+	case !old.Failed():
+		return nothingToRetry(old)
+	case plan.HasUnknownWork(old):
+		return model.Errorf(model.Conflict, "change %d can't be retried, because it was too large or a restore has lost "+
+			"its tasks: run muster host reapply", old.OrderNum)
+	}
+
+	return agents.RecordDecision(tx, old, skipInterrupted)
+}
+
+func nothingToRetry(old *model.Change) error {
+	return model.Errorf(model.Conflict, "change %d has nothing to retry: all its tasks are done", old.OrderNum)
+}
+
+// planRetry plans the retry of one failed change. The draft always has tasks.
+func planRetry(view revision.View, host *model.HostRow, old *model.Change, skipInterrupted bool) (plan.Draft, error) {
+	if action, isAction := plan.ActionOf(old); isAction {
+		draft := action.Retry(view, host, skipInterrupted)
+		if len(draft.Tasks) == 0 && !plan.FailedChangeIDs(view, host.ID)[old.ID] {
+			return draft, nothingToRetry(old)
+		}
+
+		return draft.OrEmptyRetry(old), nil
+	}
+
+	work, err := workLeftBy(view, host, old)
+	if err != nil {
+		return plan.Draft{}, err
+	}
+
+	draft := plan.Finish(view, host, work)
+	if skipInterrupted {
+		draft = draft.WithoutInterrupted(old)
+	}
+
+	return draft.OrEmptyRetry(old), nil
+}
+
+// workLeftBy returns the unfinished work of a failed change. Later changes may have taken it over, and failed too. It
+// returns a Conflict error if only such a change is left, and needs a decision.
+func workLeftBy(r state.Reader, host *model.HostRow, old *model.Change) (work model.FailedWork, _ error) {
+	failures := plan.HostFailures(r, host.ID)
+	decision := ""
+	for _, change := range plan.FailedChanges(r, host.ID) {
+		isLeftThere := func(task model.Task) bool {
+			return task.Status() == model.TaskError && failures.Of(&task).Change == change.ID
+		}
+
+		switch reason := plan.DecisionReason(r, change); {
+		case !slices.ContainsFunc(old.Tasks, isLeftThere):
+		case reason != "":
+			decision = reason
+		default:
+			work.Changes = append(work.Changes, change.ID)
+		}
+	}
+
+	work.AppIDs = slicesx.Filter(plan.UnfinishedWithoutFailure(r, host), func(appID string) bool {
+		return slices.ContainsFunc(old.Tasks, func(task model.Task) bool { return task.AppID == appID })
+	})
+	if work.IsZero() && decision != "" {
+		return work, model.Errorf(model.Conflict, "a later change has taken over from change %d: %s", old.OrderNum, decision)
+	}
+
+	return work, nil
+}
+
+// RetryChanges is like RetryChange for several changes. One change finishes all of them that are not actions.
+// Interrupted tasks run again.
+func RetryChanges(tx *state.Tx, host *model.HostRow, failed []*model.Change) error {
+	view, err := CurrentView(tx, host.ID)
+	if err != nil {
+		return err
+	}
+
+	failed = slicesx.Map(failed, func(old *model.Change) *model.Change { return lookup.WithTasks(tx, old) })
+	for _, old := range failed {
+		if err := decide(tx, host, old, false); err != nil {
+			return err
+		}
+	}
+
+	var all model.FailedWork
+	for _, old := range failed {
+		work, err := workLeftBy(view, host, old)
+		if err != nil {
+			return err
+		}
+
+		all = all.With(work)
+	}
+
+	return QueueFailedWork(tx, host, all)
+}
+
+// QueueFailedWork queues one change that finishes failed work, and then a retry of each failed action in that work. It
+// ignores the changes that no longer count or that need a decision. The host must have caught up on all writes.
+func QueueFailedWork(tx *state.Tx, host *model.HostRow, work model.FailedWork) error {
+	if _, err := QueueChange(tx, host.ID, plan.Finish(revision.ViewOf(tx, host.ID), host, work)); err != nil {
+		return err
+	}
+
+	return retryActions(tx, host, work)
+}
+
+// retryActions queues a retry of each failed action in some work.
+func retryActions(tx *state.Tx, host *model.HostRow, work model.FailedWork) error {
+	for _, old := range plan.FailedChanges(tx, host.ID) {
+		action, isAction := plan.ActionOf(old)
+		if !isAction || !slices.Contains(work.Changes, old.ID) || plan.DecisionReason(tx, old) != "" {
+			continue
+		}
+
+		draft := action.Retry(revision.ViewOf(tx, host.ID), host, false)
+		if _, err := QueueChange(tx, host.ID, draft.OrEmptyRetry(old)); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}

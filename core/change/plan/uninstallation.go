@@ -1,0 +1,283 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
+)
+
+// The baseline loses an application as soon as its uninstallation is sent. If that fails, AppliedRow.Removals keeps the
+// manifest, from which the uninstallation is planned again, until it has succeeded or the application has returned.
+
+const onUninstall = "_uninstall"
+
+// newRemoval describes the uninstallation of an application that only From has.
+func (t *Transition) newRemoval(appID string) model.Removal {
+	in, _ := t.From.find(appID)
+	return model.Removal{
+		AppID:        appID,
+		Manifest:     in.Manifest,
+		Shape:        in.Shape,
+		Fallback:     in.Fallback,
+		Purge:        t.Options[appID].Purge,
+		SkipHandlers: t.Options[appID].SkipHandlers,
+	}
+}
+
+func indexOfRemoval(removals []model.Removal, appID string) int {
+	return slices.IndexFunc(removals, func(removal model.Removal) bool { return removal.AppID == appID })
+}
+
+// uninstall plans to remove an application as it was sent, even if it has been edited or deleted since.
+func (t *Transition) uninstall(removal model.Removal) Draft {
+	p := t.recordedPlanner(t.load(removal.AppID, removal.Manifest), removal.Shape == "")
+	if removal.Fallback != "" {
+		p.fallBackTo(t.load(removal.AppID, removal.Fallback))
+	}
+
+	p.arriving = t.arriving()
+	draft := p.uninstall(removal)
+	draft.Removals = []model.Removal{removal}
+	return draft
+}
+
+// finishRemoval plans what is left to do for an application that neither target has.
+func (t *Transition) finishRemoval(appID string) (draft Draft) {
+	if isBeingRemoved(t.View, t.Host.ID, appID) {
+		return draft
+	}
+
+	removals := OwedRemovals(t.View, t.Host.ID)
+	if i := indexOfRemoval(removals, appID); i >= 0 {
+		return t.uninstall(removals[i])
+	}
+
+	// No manifest is kept for resources that only a reapply has tried to release.
+	p := newHostPlanner(t.View, t.Host)
+	p.removeLeftovers()
+	draft.append(p.draft, func(task *model.Task) bool { return task.AppID == appID })
+	return draft
+}
+
+// isBeingRemoved reports whether a change is responsible for uninstalling an application.
+func isBeingRemoved(r state.Reader, hostID, appID string) bool {
+	return slices.ContainsFunc(responsibleChanges(r, hostID), func(c *model.Change) bool { return c.Removes(appID) })
+}
+
+// IsRemovalUnfinished reports whether the uninstallation of an application is under way or has failed.
+func IsRemovalUnfinished(r state.Reader, applied *model.AppliedRow, appID string) bool {
+	removes := func(change *model.Change) bool { return change.Removes(appID) }
+	return indexOfRemoval(applied.Removals, appID) >= 0 ||
+		slices.ContainsFunc(state.List[model.Change](r, model.OpenChangesOf(applied.HostID)), removes)
+}
+
+// OwedRemovals returns the failed removals of a host whose applications have not returned.
+func OwedRemovals(r state.Reader, hostID string) []model.Removal {
+	return StillOwed(r, appliedRow(r, hostID))
+}
+
+// StillOwed is like OwedRemovals, for a record that is being edited.
+func StillOwed(r state.Reader, applied *model.AppliedRow) []model.Removal {
+	return slicesx.Filter(applied.Removals, func(removal model.Removal) bool {
+		host, _ := state.Get[model.HostRow](r, applied.HostID) // its record is deleted with it
+		target, _ := TargetOf(r, host.ID)
+		name := loadRecording(r, host, removal.AppID, removal.Manifest).app.Name
+		return target.heirOf(r, removal.AppID, name) == ""
+	})
+}
+
+// heirOf returns the ID under which the target has an application, or "". An application that was deleted and created
+// again has a new ID, and is found by its name.
+func (t Target) heirOf(r state.Reader, appID, name string) string {
+	if _, ok := t.find(appID); ok {
+		return appID
+	}
+
+	if _, exists := state.Get[model.ApplicationRow](r, appID); exists {
+		return ""
+	}
+
+	heir, _ := slicesx.Find(t, func(in TargetEntry) bool { return lookup.ApplicationName(r, in.AppID) == name })
+	return heir.AppID
+}
+
+// withReturning returns the transition with a baseline that has the applications that return before their removal has
+// started. They are edited instead of installed, so that _install doesn't run on a live installation.
+func (t *Transition) withReturning() *Transition {
+	next := *t
+	applied := appliedRow(t.View, t.Host.ID)
+	for _, removal := range applied.Removals {
+		appID := t.To.heirOf(t.View, removal.AppID, t.load(removal.AppID, removal.Manifest).app.Name)
+		_, wasSent := next.From.find(appID)
+		if appID == "" || wasSent || !isIntact(t.View, applied, removal) {
+			continue
+		}
+
+		in := TargetEntry{AppID: appID, Manifest: removal.Manifest, Shape: removal.Shape, Fallback: removal.Fallback}
+		next.From = append(slices.Clip(next.From), in)
+
+		// Meanwhile, another application may have rewritten or released a resource that they share.
+		next.Options = next.Options.With(appID, model.InstallationOptions{Force: true})
+	}
+
+	return &next
+}
+
+// isIntact reports whether an application is still completely installed despite a removal, and is going to stay so.
+func isIntact(r state.Reader, applied *model.AppliedRow, removal model.Removal) bool {
+	removes := func(change *model.Change) bool { return change.Removes(removal.AppID) }
+	return !removal.Started && !slices.Contains(applied.Unfinished, removal.AppID) &&
+		!slices.ContainsFunc(state.List[model.Change](r, model.OpenChangesOf(applied.HostID)), removes)
+}
+
+// InstallsIntactApplication reports whether a change installs an application that the machine still has. That happens
+// if it was planned behind a removal that has then failed to start.
+func InstallsIntactApplication(r state.Reader, change *model.Change) bool {
+	if len(change.Installs) == 0 {
+		return false
+	}
+
+	applied := appliedRow(r, change.HostID)
+	return slices.ContainsFunc(applied.Removals, func(removal model.Removal) bool {
+		return slices.Contains(change.Installs, removal.AppID) && isIntact(r, applied, removal)
+	})
+}
+
+// predecessorsOf returns the IDs of the applications that still owe _uninstall, and whose resources an installation
+// among parts takes over. They must go first, or _uninstall would later destroy the data of the successor.
+func (t *Transition) predecessorsOf(parts []part) (appIDs []string) {
+	lastApplied := LastApplied(t.View, t.Host.ID)
+	for _, due := range appliedRow(t.View, t.Host.ID).Due {
+		takesOver := func(task model.Task) bool { return lastApplied(&task) != nil && lastApplied(&task).AppID == due.AppID }
+		isSuccessor := func(p part) bool { return len(p.Installs) > 0 && slices.ContainsFunc(p.Tasks, takesOver) }
+		if due.Name == onUninstall && slices.ContainsFunc(parts, isSuccessor) {
+			appIDs = append(appIDs, due.AppID)
+		}
+	}
+
+	return appIDs
+}
+
+// RemovalsAfter returns a host's failed removals after a change has ended, or was deleted before it was sent. Results
+// that are late add none, because a later change may have finished it. It doesn't modify removals.
+func RemovalsAfter(removals []model.Removal, change *model.Change, isLate bool) []model.Removal {
+	removals = slices.Clone(removals)
+	for _, removal := range change.Removals {
+		if i := indexOfRemoval(removals, removal.AppID); i >= 0 {
+			removal.Started = removal.Started || (isLate && removals[i].Started)
+			removals = slices.Delete(removals, i, i+1)
+		} else if isLate {
+			continue
+		}
+
+		removal.Started = removal.Started || slices.ContainsFunc(change.Tasks, func(task model.Task) bool {
+			return task.AppID == removal.AppID && mayHaveRemoved(&task)
+		})
+		if !hasRemoved(change, removal.AppID) {
+			removals = append(removals, removal)
+		}
+	}
+
+	return removals
+}
+
+// hasRemoved reports whether a change has finished uninstalling an application.
+func hasRemoved(change *model.Change, appID string) bool {
+	isLeft := func(task model.Task) bool { return task.AppID == appID && task.Status() != model.TaskOK }
+	return change.Removes(appID) && !HasUnknownWork(change) && !slices.ContainsFunc(change.Tasks, isLeft)
+}
+
+// mayHaveRemoved reports whether a task of an uninstallation may have taken something away from the machine.
+func mayHaveRemoved(task *model.Task) bool {
+	switch task.Outcome {
+	case model.OutcomeOK, model.OutcomeError, model.OutcomeInterrupted, model.OutcomeAbandoned:
+		return task.Verb != VerbApply && task.Fail == ""
+	case model.OutcomeUndone: // a rollback can't undo a script
+		return isUninstallAction(task)
+	default:
+		return false
+	}
+}
+
+func isUninstallAction(task *model.Task) bool { return slices.Contains(task.Triggers, onUninstall) }
+
+// addUninstallHandlers adds the actions of the current application's _uninstall handlers that have yet to succeed. The
+// draft must have no tasks. isStarted says whether an earlier attempt has had an effect.
+func (p *planner) addUninstallHandlers(isStarted bool) {
+	trigger := model.DueTrigger{Name: onUninstall}
+	if isStarted {
+		trigger, _ = slicesx.Find(appliedRow(p.r, p.host.ID).Due, func(due model.DueTrigger) bool {
+			return due.AppID == p.app.ID && due.Name == onUninstall
+		})
+	}
+
+	actions := p.actionsFor(trigger)
+	if isStarted && len(actions) == 0 {
+		return
+	}
+
+	p.applyMissingScripts(actions)
+	p.handle(trigger)
+	p.dropWithheldUpdates()
+	clear(p.done) // lets another application apply files that the handlers have already written
+}
+
+// applyMissingScripts applies the commands and files that some actions run if the machine lacks them, as it does after
+// the change that brought them was rolled back.
+func (p *planner) applyMissingScripts(actions []model.Task) {
+	// An installation that is under way may yet fail, and its _uninstall handlers must then find nothing to run.
+	if slices.Contains(appliedRow(p.r, p.host.ID).Unfinished, p.app.ID) {
+		return
+	}
+
+	lastApplied := LastApplied(revision.Untracked(p.r), p.host.ID)
+	for _, action := range actions {
+		script := p.app.Document.Resource(action.Origin.Type, action.Origin.Name)
+		if script == nil || action.Action != actionRun {
+			continue
+		}
+
+		if last := lastApplied(new(p.task(script.Ref(), VerbApply, ""))); last == nil || last.Fail != "" {
+			num := p.plan(script).OrderNum
+			p.draft.Tasks[num].Once = false // only the handler runs it
+		}
+	}
+}
+
+// withoutReleased returns resources of the current application without the ones that an earlier attempt to uninstall
+// it has released or handed over, unless the draft applies them again.
+func (p *planner) withoutReleased(resources []model.Resource) []model.Resource {
+	applied := appliedTo(p.r, p.host.ID)
+	failures := HostFailures(p.r, p.host.ID)
+	planned := doneKeys(p.draft.Tasks)
+	return slicesx.Filter(resources, func(res model.Resource) bool {
+		task := p.task(res.Ref(), VerbApply, "")
+		last := applied[keyOfTask(&task)]
+		return (last != nil && p.owns(last)) || failures.Has(&task) || planned[doneKey(&task)]
+	})
+}
+
+// dropReleasedCommands removes the notified commands that the machine can't run, because an earlier attempt has
+// released them.
+func (p *planner) dropReleasedCommands() {
+	lastApplied := LastApplied(p.r, p.host.ID)
+	planned := p.draft
+	p.draft = Draft{Description: planned.Description}
+	p.draft.append(planned, func(task *model.Task) bool { return !task.IfNotified || lastApplied(task) != nil })
+}
+
+// UninstallAdvice explains the ways out if a host is failing an _uninstall handler, or returns "".
+func UninstallAdvice(r state.Reader, hostID string) string {
+	for _, change := range UnresolvedChanges(r, hostID) {
+		if failed := FailedTask(change); change.Removes(failed.AppID) && isUninstallAction(failed) {
+			return "_uninstall runs in the version that the host was last sent: to correct it, assign the application " +
+				"again before you remove it, or skip it with muster host reapply"
+		}
+	}
+
+	return ""
+}
