@@ -1,0 +1,294 @@
+package revisions
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// outcomeAfter sends a request of the site, and returns what the command line would report.
+func (s *shop) outcomeAfter(r request) model.Outcome {
+	s.t.Helper()
+	result := s.try(r)
+	if !result.isSuccess() {
+		s.t.Fatalf("the request is refused: %s", result.body)
+	}
+
+	s.settle()
+	query := []string{"site=shop"}
+	for id := range strings.FieldsSeq(strings.ReplaceAll(result.header.Get(spec.HeaderRollout), ",", " ")) {
+		query = append(query, "rollout="+id)
+	}
+
+	return get[model.Outcome](s.cluster, org+"/outcome?"+strings.Join(query, "&"))
+}
+
+// expectFinishedBy checks that one request succeeds, and leaves p1 in sync.
+func (s *shop) expectFinishedBy(r request) {
+	s.t.Helper()
+	if got := s.outcomeAfter(r); got.State != model.OutcomeSucceeded {
+		s.t.Fatalf("the outcome is %s: %v; p1 ran %q", got.State, got.Reasons, s.p1.events)
+	}
+
+	s.expectStatus(s.p1, model.InSync)
+}
+
+// failCommandOnce makes a command fail on p1 during a request, and returns the request's rollout.
+func (s *shop) failCommandOnce(name string, r request) string {
+	s.t.Helper()
+	s.p1.brokenCommand = name
+	id := s.do(r)
+	s.expectRuns(s.p1, name, 1)
+	s.p1.brokenCommand = ""
+	s.forget()
+	return id
+}
+
+// retryFailure returns the request that retries the first failed change of p1.
+func (s *shop) retryFailure() request { return request{"PUT", s.failedChange(s.p1) + "/_retry", nil} }
+
+// webWithScript returns the application web with another script for one of its commands.
+func webWithScript(command, script string) object {
+	app := application("web")
+	for _, res := range app["resources"].([]object) {
+		if res["name"] == command {
+			res["attributes"] = object{"run": script}
+		}
+	}
+
+	return app
+}
+
+// webWithService gives web the service webd, and the file unit, which restarts it.
+func webWithService(isEnabled bool) request {
+	app := application("web")
+	app["services"] = []object{{"name": "webd", "enabled": isEnabled}}
+	app["files"] = append([]object{{"name": "unit", "path": "/unit/web"}}, app["files"].([]object)...)
+	return replaceApplication(app).with("parts=true")
+}
+
+func setWebUnit(text string) request {
+	return request{"POST", org + "/applications/web/files/unit/content", upload(text)}
+}
+
+func assignToWeb(apps ...string) request { return updateRole("web", webSelector, apps...) }
+
+func TestApplicationThatReturnsIsNotUninstalled(t *testing.T) {
+	for name, restore := range map[string]func(*shop){
+		"apply":  func(s *shop) { s.do(apply(assignToWeb("web"))) },
+		"revert": func(s *shop) { s.do(s.lastRevert()) },
+		"behind a queued retry": func(s *shop) {
+			s.whileOffline(s.p1, s.retryFailure(), apply(assignToWeb("web")))
+		},
+		"before a retry": func(s *shop) {
+			s.whileOffline(s.p1, apply(assignToWeb("web")), s.retryFailure())
+		},
+		"deleted and created again": func(s *shop) {
+			s.do(deleteApplication("web"))
+			s.do(apply(createApplication(application("web")), setTemplate("web", "T1 v1 w1"), assignToWeb("web")))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			s.failCommandOnce("uninstall-web", apply(assignToWeb()))
+			restore(s)
+			s.expectStatus(s.p1, model.InSync)
+			s.expectFinishedBy(apply())
+			s.expectNever("uninstall-web", s.p1)
+			s.expectFile("web", "T1 v1 w1", s.p1)
+		})
+	}
+}
+
+func TestApplicationThatNeverLeftIsNotInstalledAgain(t *testing.T) {
+	for _, isInFlight := range []bool{false, true} {
+		t.Run(fmt.Sprint("in flight: ", isInFlight), func(t *testing.T) {
+			s := newShop(t)
+			s.p1.brokenCommand = "uninstall-web"
+			s.start(apply(assignToWeb(), updateRole("base", "*")))
+			s.lead()
+			if isInFlight {
+				s.dispatch(s.p1)
+			} else {
+				s.settle()
+			}
+
+			s.do(apply(updateRole("base", "*", "motd")))
+			s.p1.brokenCommand = ""
+			s.expectFinishedBy(apply())
+			s.expectNever("motd", s.p1)
+			s.expectFile("web", "", s.p1)
+		})
+	}
+}
+
+func TestRemovalThatFailedHalfwayContinuesOrIsInstalledAgain(t *testing.T) {
+	for file, next := range map[string]request{"": apply(), "T1 v1 w1": apply(assignToWeb("web"))} {
+		t.Run(file, func(t *testing.T) {
+			s := newShop(t)
+			s.p1.undeletable = fileOf("web")
+			s.do(apply(assignToWeb()))
+			s.p1.undeletable = ""
+			s.expectFinishedBy(next)
+			s.expectRuns(s.p1, "uninstall-web", 1)
+			s.expectFile("web", file, s.p1)
+			if file != "" {
+				s.expectRuns(s.p1, "install-web", 1)
+			}
+		})
+	}
+}
+
+func TestDismissedRemovalOfADeletedApplicationContinuesWhereItFailed(t *testing.T) {
+	s := newShop(t)
+	s.do(apply(replaceApplication(withHandler(application("web"), "_uninstall", "second", "third"))))
+	s.failCommandOnce("second", apply(assignToWeb(), deleteApplication("web")))
+	for _, m := range s.machines {
+		s.do(deleteChanges(m))
+	}
+
+	s.collectGarbage()
+	s.expectFinishedBy(apply())
+	s.expectCommands(s.p1, "second third reload-web")
+	s.expectFile("web", "", s.p1)
+}
+
+func TestRemovalAfterARollbackRunsItsHandler(t *testing.T) {
+	s := newShop(t)
+	s.do(apply(replaceApplication(webWithScript("uninstall-web", "new")), setTemplate("web", crash)))
+	s.expectFinishedBy(apply(assignToWeb()))
+	s.expectFile("web", "", s.machines...)
+	s.expectRuns(s.p1, "uninstall-web", 1)
+}
+
+func TestBrokenUninstallHandlerNamesTheWaysOut(t *testing.T) {
+	for wantRuns, wayOut := range [][]request{
+		{action("*", "reapply", nil)},
+		{apply(assignToWeb("web")), apply(assignToWeb())},
+	} {
+		t.Run(fmt.Sprint(wantRuns), func(t *testing.T) {
+			s := newShop(t)
+			s.do(apply(replaceApplication(webWithScript("uninstall-web", bad))))
+			s.do(apply(assignToWeb()))
+			got := fmt.Sprint(s.outcomeAfter(apply(replaceApplication(application("web")))).Reasons)
+			if !strings.Contains(got, "last sent") || !strings.Contains(got, "muster host reapply") {
+				t.Errorf("the reasons are %s", got)
+			}
+
+			s.forget()
+			for _, r := range wayOut {
+				s.do(r)
+			}
+
+			s.expectFinishedBy(apply())
+			s.expectRuns(s.p1, "uninstall-web", wantRuns)
+			s.expectFile("web", "", s.p1)
+		})
+	}
+}
+
+func TestFailedRemovalGoesBeforeTheInstallationOfItsSuccessor(t *testing.T) {
+	s := newShop(t)
+	s.failCommandOnce("uninstall-web", apply(assignToWeb()))
+	successor := application("web")
+	successor["name"] = "www"
+	s.expectFinishedBy(apply(createApplication(successor), setTemplate("www", "T3"), assignToWeb("www")))
+	s.expectCommands(s.p1, "uninstall-web install-web reload-web")
+}
+
+func TestApplicationThatLeavesOwesNoEarlierNotification(t *testing.T) {
+	s := newShop(t)
+	s.do(apply(setTemplate("web", bad)))
+	successor := webWithScript("reload-web", "new")
+	successor["name"] = "www"
+	s.expectFinishedBy(apply(createApplication(successor), setTemplate("www", "T3"), assignToWeb("www")))
+}
+
+func TestFailedWorkDoesNotStartADisabledService(t *testing.T) {
+	for name, retry := range map[string]func(s *shop, id string) request{
+		"apply":   func(*shop, string) request { return apply() },
+		"rollout": func(_ *shop, id string) request { return control(id, "retry") },
+		"change":  func(s *shop, _ string) request { return s.retryFailure() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			s.do(apply(webWithService(true), setWebUnit("U1")))
+			s.forget()
+			id := s.failCommandOnce("reload-motd", apply(setTemplate("motd", "M2"), setWebUnit("U2")))
+			s.do(webWithService(false))
+			s.do(retry(s, id))
+			s.expectNever("start webd", s.p1)
+			s.expectStatus(s.p1, model.InSync)
+		})
+	}
+}
+
+func TestSkippedServiceRestartsOnceForAFileThatWasWritten(t *testing.T) {
+	s := newShop(t)
+	s.do(apply(webWithService(true), setWebUnit("U1")))
+	s.failOnce(s.p1, apply(setWebUnit("U2"), setTemplate("web", "T2")))
+	s.forget()
+	s.expectFinishedBy(apply())
+	s.expectEvents(s.p1, "write /etc/web T2", "restart webd", "run reload-web")
+}
+
+func TestApplyRepairsADismissedFailure(t *testing.T) {
+	s := newShop(t)
+	s.failOnce(s.p1, apply(set(org, "v", "v2")))
+	s.do(deleteChanges(s.p1))
+	s.forget()
+	s.expectFinishedBy(apply())
+	s.expectEvents(s.p1, "write /etc/web T1 v2 w1", "run reload-web")
+}
+
+func TestFixAfterARollbackDeliversTheWholeRelease(t *testing.T) {
+	s := newShop(t)
+	s.p1.crashed = func(m *machine) string { // each version of web needs its version of motd
+		if m.files[fileOf("web")][1] != m.files[fileOf("motd")][1] {
+			return "web"
+		}
+
+		return ""
+	}
+
+	s.do(apply(setTemplate("web", "T2"), setTemplate("motd", "M9")))
+	s.forget()
+	s.expectFinishedBy(apply(setTemplate("motd", "M2")))
+	s.expectNever("roll back", s.p1)
+}
+
+func TestInstallHandlerIsNotRepeatedForALaterFailure(t *testing.T) {
+	s := newShop(t)
+	s.failCommandOnce("reload-db",
+		apply(createApplication(application("db")), setTemplate("db", "D1"), assignToWeb("web", "db")))
+	s.expectFinishedBy(apply(setTemplate("db", "D2")))
+	s.expectCommands(s.p1, "reload-db")
+}
+
+func TestDecisionRepeatsOnlyTheInterruptedAction(t *testing.T) {
+	for trigger, causes := range map[string][]request{
+		"x":          {set(org, "x", "x1")},
+		"_uninstall": {updateRole("base", "*")},
+		"_install":   {updateRole("base", "*"), updateRole("base", "*", "motd")},
+	} {
+		t.Run(trigger, func(t *testing.T) {
+			s := newShop(t)
+			s.do(motdWith(trigger, "first", interrupted))
+			for _, cause := range causes {
+				s.do(apply(cause))
+			}
+
+			s.do(apply())
+			s.expectRuns(s.p1, interrupted, 1)
+			s.do(s.retryFailure())
+			s.expectRuns(s.p1, interrupted, 2)
+			s.do(s.retryFailure().with("skip_interrupted=true"))
+			s.expectRuns(s.p1, interrupted, 2)
+			s.expectRuns(s.p1, "first", 1)
+			s.expectStatus(s.p1, model.InSync)
+		})
+	}
+}
