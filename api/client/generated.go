@@ -3591,7 +3591,7 @@ func (c *Client) CancelChange(ctx context.Context, org string, env string, host 
 	return result[model.ChangeView](ctx, c.request("host.changes.cancel", "", opts, org, env, host, num))
 }
 
-// RetryChange queues the failed tasks of a change again.
+// RetryChange queues the work that a failed change has left undone.
 // If there is nothing to do, the change is done and has no tasks.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/changes/{num}/_retry

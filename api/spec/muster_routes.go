@@ -444,7 +444,7 @@ func own() []Section {
 				Response: jsonOrDone[model.ChangeView](),
 				Query:    []Param{param[bool]("skip_interrupted", "Skip the tasks that were interrupted.")},
 				Func:     "RetryChange",
-				Doc:      "queues the failed tasks of a change again.",
+				Doc:      "queues the work that a failed change has left undone.",
 			},
 		}},
 		{Own, "Events", []Row{

@@ -156,6 +156,23 @@ func TestDismissedRemovalOfADeletedApplicationContinuesWhereItFailed(t *testing.
 	s.expectFile("web", "", s.p1)
 }
 
+func TestFailedUninstallHandlerIsNotLost(t *testing.T) {
+	for name, finish := range map[string]func(s *shop, id string){
+		"retirement": func(s *shop, _ string) { s.do(retire(s.p1, object{})) },
+		"retry after a dismissal": func(s *shop, id string) {
+			s.do(deleteChanges(s.p1))
+			s.do(control(id, "retry"))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			finish(s, s.failCommandOnce("uninstall-web", apply(assignToWeb())))
+			s.expectRuns(s.p1, "uninstall-web", 1)
+			s.expectFile("web", "", s.p1)
+		})
+	}
+}
+
 func TestRemovalAfterARollbackRunsItsHandler(t *testing.T) {
 	s := newShop(t)
 	s.do(apply(replaceApplication(webWithScript("uninstall-web", "new")), setTemplate("web", crash)))

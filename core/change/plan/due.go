@@ -161,8 +161,8 @@ func neededActions(change *model.Change) map[triggerID][]*model.Task {
 		isHandled := task.Status() == model.TaskOK && (task.Changed || task.Type == model.TypeServices)
 		isNeeded := !task.IfNotified || notified[task.Handles] || task.Attempted() || isHandled
 		for _, name := range task.Triggers {
-			// A teardown keeps track of its own progress.
-			if id := (triggerID{task.AppID, name}); isNeeded && (name != onUninstall || !change.Teardown) {
+			// A teardown keeps track of the applications that the view still has.
+			if id := (triggerID{task.AppID, name}); isNeeded && (name != onUninstall || change.Removes(task.AppID)) {
 				actions[id] = append(actions[id], task)
 			}
 		}

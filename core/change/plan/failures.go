@@ -24,7 +24,8 @@ type failure struct {
 	mustRun     bool        // it is a handler's run of a command, which applying the command doesn't make up for
 	isUncertain bool        // it is an interrupted run of a command, which a new version doesn't resolve
 	isRemoval   bool        // its change was to uninstall the application
-	handles     string      // the notification that stays due, or ""
+	isTeardown  bool
+	handles     string // the notification that stays due, or ""
 	// Action describes the task if it is an action, such as a restart, of a change that began on the machine. Otherwise it
 	// is nil.
 	Action *Unapplied
@@ -155,7 +156,9 @@ func recordedFailures(r state.Reader, machine *model.MachineRow) (failures Failu
 
 // newFailure describes the failed task t of change c. started says whether the agent ran any task of the change.
 func newFailure(c *model.Change, t *model.Task, action string, started bool) failure {
-	f := failure{Num: c.OrderNum, Change: c.ID, AppID: t.AppID, handles: t.Handles, isRemoval: c.Removes(t.AppID)}
+	f := failure{Num: c.OrderNum, Change: c.ID, AppID: t.AppID, handles: t.Handles}
+	f.isRemoval = c.Removes(t.AppID)
+	f.isTeardown = c.Teardown
 	switch t.Type {
 	case typeExecutables:
 		f.runs = resourceKey{model.TypeFiles, t.Resource}

@@ -225,7 +225,11 @@ func Reapply(r revision.View, hostID string) Draft {
 
 	p := newHostPlanner(r, host)
 	p.draft.Kind = model.ChangeReapply
-	p.draft.Removals = OwedRemovals(r, hostID) // releasing their leftovers ends them, without _uninstall
+
+	// Releasing the leftovers ends the failed removals, without their _uninstall handlers.
+	p.draft.Removals = slices.DeleteFunc(OwedRemovals(r, hostID), func(removal model.Removal) bool {
+		return isRemovalQueued(r, hostID, removal.AppID)
+	})
 	restartTriggers := p.removeLeftovers()
 	services := map[string]*model.Service{}
 	var failures []model.Task

@@ -454,9 +454,9 @@ func TestRetry(t *testing.T) {
 		})
 	}
 
-	// The upload has already applied the other resources.
+	// The upload has already applied the other resources, so only the rest of the _install handler is left.
 	retry(true)
-	const rest = "apply services on, act services on restart"
+	const rest = "apply files /a"
 	if got := w.Steps(h); got != rest {
 		t.Errorf("got\n%s\nwant\n%s", got, rest)
 	}
@@ -467,13 +467,8 @@ func TestRetry(t *testing.T) {
 	}
 
 	retry(false)
-	if got, _ := state.Content(w.DB.Local(), w.Org, w.Change(h).Tasks[0].Content); string(got) != "now there" {
-		t.Errorf("content %q", got)
-	}
-
-	const want = "apply files /b, apply files /run.sh, apply services on restart[0 1], act services on restart, apply services off"
-	if got := w.Steps(h); got != want+", act executables /run.sh run" {
-		t.Errorf("with the interrupted task: %s", got)
+	if got := w.Change(h).Tasks; len(got) != 1 || got[0].Description != "Nothing is left to do" {
+		t.Errorf("the retry of a finished installation is %s", w.Steps(h))
 	}
 
 	w.Finish(h)

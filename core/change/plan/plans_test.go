@@ -178,7 +178,7 @@ func TestMissingTemplateValueFailsTheChange(t *testing.T) {
 		t.Errorf("retried with the value still missing: %q", got.Tasks[0].Fail)
 	}
 
-	w.Finish(h, 0)
+	partly(w, h, 0)
 	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "who", Value: coretest.Value(`"me"`)})
 	got := again()
 	if got.Tasks[0].Fail != "" || got.Tasks[0].Resource != "/b" {
@@ -189,9 +189,9 @@ func TestMissingTemplateValueFailsTheChange(t *testing.T) {
 		t.Errorf("content %q", text)
 	}
 
-	// File a was written in the first attempt, so its restarts are added to those for file b.
-	if steps := w.Steps(h); !strings.Contains(steps, "act services s restart") ||
-		!strings.Contains(steps, "act services t restart") {
+	// File a was written in the first attempt, and the agent keeps its restarts until the services are applied.
+	if steps := coretest.TaskLine(t, got.Tasks); steps !=
+		"apply files /b, apply files /run, apply services s restart[0 1], apply services t restart[0 1]" {
 		t.Errorf("steps %s", steps)
 	}
 }
@@ -324,5 +324,24 @@ func TestRetryOfUninstallLeavesWhatIsDeclaredAgain(t *testing.T) {
 
 	if got := w.Steps(h); got != "release packages q" {
 		t.Errorf("got %s", got)
+	}
+}
+
+func TestRetryOfUninstallKeepsItsOptions(t *testing.T) {
+	t.Parallel()
+	w := coretest.New(t)
+	w.App(coretest.FullApp)
+	h := w.Host("h1", "full")
+	w.Do(func(tx *state.Tx) error {
+		return orchestrate.UninstallApplication(tx, w.Org, h, "full", delivery.Trigger{Purge: true})
+	})
+
+	num := w.Change(h).OrderNum
+	w.Do(func(tx *state.Tx) error { return coretest.Err(delivery.CancelChange(tx, w.Org, h, num)) })
+	w.Do(func(tx *state.Tx) error { return coretest.Err(delivery.RetryChange(tx, w.Org, h, num, false)) })
+	for _, task := range w.Change(h).Tasks {
+		if !task.Purge {
+			t.Errorf("the retry of a purge without handlers has the task %q", task.Description)
+		}
 	}
 }

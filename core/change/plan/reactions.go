@@ -340,7 +340,7 @@ func (p *planner) overdueNotifications() map[string]bool {
 	}
 
 	for _, f := range HostFailures(p.r, p.host.ID) {
-		if f.isRemoval || !p.isLeaving {
+		if f.isRemoval || f.isTeardown || !p.isLeaving {
 			due[f.handles] = true
 		}
 	}

@@ -22,17 +22,22 @@ func Teardown(view revision.View) Draft {
 	// Planning toward a view without applications keeps them from handing shared resources over to each other.
 	empty := view.Earlier(absent)
 	progress := teardownProgressOf(view)
-	draft := Draft{Description: "Uninstall all applications", Removals: OwedRemovals(view, view.HostID())}
+	draft := Draft{Description: "Uninstall all applications"}
+	host, ok := state.Get[model.HostRow](view, view.HostID())
+	if !ok {
+		return draft
+	}
+
+	earlier := Transition{View: view, Host: host}
+	for _, removal := range OwedRemovals(view, host.ID) {
+		draft.append(earlier.finishRemoval(removal.AppID), func(*model.Task) bool { return true })
+	}
+
 	for _, installed := range slices.Backward(installations) {
 		if p := newPlanner(view, installed); p != nil {
 			p.next = empty
 			progress.addApplication(&draft, p)
 		}
-	}
-
-	host, ok := state.Get[model.HostRow](view, view.HostID())
-	if !ok {
-		return draft
 	}
 
 	p := &planner{r: view, next: empty, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
@@ -90,7 +95,11 @@ func (t teardownProgress) addApplication(draft *Draft, p *planner) {
 
 	// The _uninstall handlers go first, so they have succeeded. They may need files that are gone by now.
 	rest := p.uninstall(model.Removal{SkipHandlers: true})
-	isDone := func(task *model.Task) bool { return task.Verb == VerbRelease && t.applied[keyOfTask(task)] == nil }
+
+	// The machine can't run a command that it has released.
+	isDone := func(task *model.Task) bool {
+		return (task.Verb == VerbRelease || task.IfNotified) && t.applied[keyOfTask(task)] == nil
+	}
 	if slices.ContainsFunc(rest.Tasks, func(task model.Task) bool { return task.Verb == VerbRelease && !isDone(&task) }) {
 		draft.append(rest, func(task *model.Task) bool { return !isDone(task) })
 	}

@@ -68,11 +68,15 @@ func isBeingRemoved(r state.Reader, hostID, appID string) bool {
 	return slices.ContainsFunc(responsibleChanges(r, hostID), func(c *model.Change) bool { return c.Removes(appID) })
 }
 
+// isRemovalQueued reports whether an open change uninstalls an application.
+func isRemovalQueued(r state.Reader, hostID, appID string) bool {
+	removes := func(change *model.Change) bool { return change.Removes(appID) }
+	return slices.ContainsFunc(state.List[model.Change](r, model.OpenChangesOf(hostID)), removes)
+}
+
 // IsRemovalUnfinished reports whether the uninstallation of an application is under way or has failed.
 func IsRemovalUnfinished(r state.Reader, applied *model.AppliedRow, appID string) bool {
-	removes := func(change *model.Change) bool { return change.Removes(appID) }
-	return indexOfRemoval(applied.Removals, appID) >= 0 ||
-		slices.ContainsFunc(state.List[model.Change](r, model.OpenChangesOf(applied.HostID)), removes)
+	return indexOfRemoval(applied.Removals, appID) >= 0 || isRemovalQueued(r, applied.HostID, appID)
 }
 
 // OwedRemovals returns the failed removals of a host whose applications have not returned.
@@ -129,9 +133,8 @@ func (t *Transition) withReturning() *Transition {
 
 // isIntact reports whether an application is still completely installed despite a removal, and is going to stay so.
 func isIntact(r state.Reader, applied *model.AppliedRow, removal model.Removal) bool {
-	removes := func(change *model.Change) bool { return change.Removes(removal.AppID) }
 	return !removal.Started && !slices.Contains(applied.Unfinished, removal.AppID) &&
-		!slices.ContainsFunc(state.List[model.Change](r, model.OpenChangesOf(applied.HostID)), removes)
+		!isRemovalQueued(r, applied.HostID, removal.AppID)
 }
 
 // InstallsIntactApplication reports whether a change installs an application that the machine still has. That happens

@@ -105,8 +105,7 @@ func retryHost(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) er
 func queueRetries(tx *state.Tx, row *model.RolloutHostRow) error {
 	// Nothing says what a deleted change has left unfinished.
 	if len(agents.ChangesOf(tx, row)) < len(row.Changes) {
-		_, err := orchestrate.Reapply(tx, row.OrgID, row.HostID)
-		return err
+		return reapplyHost(tx, row.HostID)
 	}
 
 	failed := failedChangesOf(tx, row)
@@ -128,6 +127,24 @@ func queueRetries(tx *state.Tx, row *model.RolloutHostRow) error {
 
 	row.Failing = model.FailingThis
 	return restoreDrift(tx, host, func(d *model.DriftRow) bool { return failsTurn(tx, row, d) })
+}
+
+// reapplyHost queues the whole desired state of a host with a machine. Its failed removals go first, because a reapply
+// would skip their _uninstall handlers.
+func reapplyHost(tx *state.Tx, hostID string) error {
+	view, err := delivery.CurrentView(tx, hostID)
+	if err != nil {
+		return err
+	}
+
+	host, _ := state.Get[model.HostRow](tx, hostID)
+	appIDs := slicesx.Map(plan.OwedRemovals(view, hostID), func(removal model.Removal) string { return removal.AppID })
+	if err := delivery.QueueFailedWork(tx, host, model.FailedWork{AppIDs: appIDs}); err != nil {
+		return err
+	}
+
+	_, err = orchestrate.Reapply(tx, host.OrgID, hostID)
+	return err
 }
 
 // failedChangesOf returns the failed changes that keep a host from passing a rollout.
@@ -301,8 +318,7 @@ func retryChanges(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Chan
 	}
 
 	if !slices.ContainsFunc(changes, (*model.Change).Failed) {
-		_, err := orchestrate.Reapply(tx, row.OrgID, row.HostID)
-		return err
+		return reapplyHost(tx, row.HostID)
 	}
 
 	unresolved := slices.ContainsFunc(plan.FailedChanges(tx, row.HostID), func(failed *model.Change) bool {
