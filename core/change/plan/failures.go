@@ -78,7 +78,7 @@ func Failures(r state.Reader, i *model.MachineRow) FailureSet {
 	}
 	maps.DeleteFunc(left, func(key Subject, f failure) bool {
 		switch {
-		case f.isRemoval && key.Action != "": // it is owed only while the application is absent
+		case f.isRemoval && key.Action != "": // it is due only while the application is absent
 			return isInstalled(f)
 		case f.isUncertain:
 			return !isInstalled(f)

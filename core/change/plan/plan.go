@@ -227,7 +227,7 @@ func Reapply(r revision.View, hostID string) Draft {
 	p.draft.Kind = model.ChangeReapply
 
 	// Releasing the leftovers ends the failed removals, without their _uninstall handlers.
-	p.draft.Removals = slices.DeleteFunc(OwedRemovals(r, hostID), func(removal model.Removal) bool {
+	p.draft.Removals = slices.DeleteFunc(DueRemovals(r, hostID), func(removal model.Removal) bool {
 		return isRemovalQueued(r, hostID, removal.AppID)
 	})
 	restartTriggers := p.removeLeftovers()

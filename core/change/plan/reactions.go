@@ -332,7 +332,7 @@ func (p *planner) notifyingAddresses() map[string][]string {
 }
 
 // overdueNotifications returns the notifications whose actions have failed or were skipped. An application that leaves
-// owes only those of its uninstallation.
+// handles only what its uninstallation has notified.
 func (p *planner) overdueNotifications() map[string]bool {
 	due := map[string]bool{}
 	if !state.Any[model.Change](p.r, model.FailedChangesOf(p.host.ID)) {

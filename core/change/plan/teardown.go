@@ -29,7 +29,7 @@ func Teardown(view revision.View) Draft {
 	}
 
 	earlier := Transition{View: view, Host: host}
-	for _, removal := range OwedRemovals(view, host.ID) {
+	for _, removal := range DueRemovals(view, host.ID) {
 		draft.append(earlier.finishRemoval(removal.AppID), func(*model.Task) bool { return true })
 	}
 

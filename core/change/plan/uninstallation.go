@@ -51,7 +51,7 @@ func (t *Transition) finishRemoval(appID string) (draft Draft) {
 		return draft
 	}
 
-	removals := OwedRemovals(t.View, t.Host.ID)
+	removals := DueRemovals(t.View, t.Host.ID)
 	if i := indexOfRemoval(removals, appID); i >= 0 {
 		return t.uninstall(removals[i])
 	}
@@ -79,13 +79,13 @@ func IsRemovalUnfinished(r state.Reader, applied *model.AppliedRow, appID string
 	return indexOfRemoval(applied.Removals, appID) >= 0 || isRemovalQueued(r, applied.HostID, appID)
 }
 
-// OwedRemovals returns the failed removals of a host whose applications have not returned.
-func OwedRemovals(r state.Reader, hostID string) []model.Removal {
-	return StillOwed(r, appliedRow(r, hostID))
+// DueRemovals returns the failed removals of a host whose applications have not returned.
+func DueRemovals(r state.Reader, hostID string) []model.Removal {
+	return RemovalsStillDue(r, appliedRow(r, hostID))
 }
 
-// StillOwed is like OwedRemovals, for a record that is being edited.
-func StillOwed(r state.Reader, applied *model.AppliedRow) []model.Removal {
+// RemovalsStillDue is like DueRemovals, for a record that is being edited.
+func RemovalsStillDue(r state.Reader, applied *model.AppliedRow) []model.Removal {
 	return slicesx.Filter(applied.Removals, func(removal model.Removal) bool {
 		host, _ := state.Get[model.HostRow](r, applied.HostID) // its record is deleted with it
 		target, _ := TargetOf(r, host.ID)

@@ -138,7 +138,7 @@ func reapplyHost(tx *state.Tx, hostID string) error {
 	}
 
 	host, _ := state.Get[model.HostRow](tx, hostID)
-	appIDs := slicesx.Map(plan.OwedRemovals(view, hostID), func(removal model.Removal) string { return removal.AppID })
+	appIDs := slicesx.Map(plan.DueRemovals(view, hostID), func(removal model.Removal) string { return removal.AppID })
 	if err := delivery.QueueFailedWork(tx, host, model.FailedWork{AppIDs: appIDs}); err != nil {
 		return err
 	}

@@ -294,7 +294,7 @@ func (p *Repairs) removalsOn(hostID string, apps []string) (ids []string) {
 		return nil
 	}
 
-	for _, removal := range plan.OwedRemovals(revision.ViewOf(p.State, hostID), hostID) {
+	for _, removal := range plan.DueRemovals(revision.ViewOf(p.State, hostID), hostID) {
 		_, exists := state.Get[model.ApplicationRow](p.State, removal.AppID)
 		if p.Site == "" || p.Owns(removal.AppID) || (!exists && len(apps) > 0) {
 			ids = append(ids, removal.AppID)

@@ -146,7 +146,7 @@ func BeginInstallations(tx *state.Tx, hostID string, appIDs []string) error {
 	})
 }
 
-// KeepHandlersDue records that the handlers and removals of an unsent change are owed, although a user deletes it.
+// KeepHandlersDue records that the handlers and removals of an unsent change stay due, although a user deletes it.
 func KeepHandlersDue(tx *state.Tx, c *model.Change) error {
 	return editApplied(tx, c.HostID, func(applied *model.AppliedRow) error {
 		recordUnfinished(applied, lookup.WithTasks(tx, c), false)
@@ -272,7 +272,7 @@ func compareIfIdle(tx *state.Tx, applied *model.AppliedRow) error {
 	}
 
 	applied.Compare = false
-	applied.Removals = plan.StillOwed(revision.ViewOf(tx, applied.HostID), applied)
+	applied.Removals = plan.RemovalsStillDue(revision.ViewOf(tx, applied.HostID), applied)
 	triggers := applied.Due
 	applied.Due = plan.StillDue(tx, applied)
 	differences := plan.NotApplied(tx, applied)
