@@ -9,7 +9,7 @@ import (
 // The kinds of rows.
 const (
 	settingRow = "setting" // the value is a token, or for the host list the tier that it selects
-	appRow     = "app"     // the value is the token with which the template starts; see hasOnce
+	appRow     = "app"     // the value is the token with which the template starts; see hasOnce and isOff
 	roleRow    = "role"    // the value is "SELECTOR APP,APP", followed by ">ROLE" if it comes after a role
 	labelRow   = "label"   // the value is the host's tier
 	installRow = "install" // the value is "yes"
@@ -86,6 +86,64 @@ func withAfter(value, after string) string {
 const oncePrefix = "once-"
 
 func hasOnce(token string) bool { return strings.HasPrefix(token, oncePrefix) }
+
+// The application web also has a service, and a second file that restarts it.
+const (
+	webService   = "webd"
+	unitFile     = "/unit/web"
+	unitTemplate = "${v} ${w}"
+
+	// offMark is in the token of a version of web whose service is disabled.
+	offMark = "off-"
+)
+
+func isOff(token string) bool { return strings.Contains(token, offMark) }
+
+// unitFor returns the content of unitFile that belongs to the main file of web.
+func unitFor(file string) string {
+	if file == "" {
+		return ""
+	}
+
+	return strings.Join(strings.Fields(file)[1:3], " ")
+}
+
+// variantOf returns the start of a token, which decides everything about its application but the template.
+func variantOf(token string) (variant string) {
+	if hasOnce(token) {
+		variant = oncePrefix
+	}
+
+	if isOff(token) {
+		variant += offMark
+	}
+
+	return variant
+}
+
+// applicationFor returns the version of an application with a token.
+func applicationFor(name, token string) object {
+	app := withKeyHandler(application(name), "v")
+	if name != "web" {
+		return app
+	}
+
+	app["services"] = []object{{"name": webService, "enabled": !isOff(token)}}
+	app["files"] = append(app["files"].([]object), object{"name": "unit", "path": unitFile})
+
+	// A machine that has missed a variant lacks its version of this command.
+	for _, command := range app["resources"].([]object) {
+		if command["name"] == "uninstall-web" {
+			command["attributes"] = object{"run": "drop " + variantOf(token) + "data"}
+		}
+	}
+
+	if hasOnce(token) {
+		return withMigration(app, "w")
+	}
+
+	return app
+}
 
 // hasRole reports whether a host matches the selector of a role.
 func (d desired) hasRole(m *machine, role string) bool {

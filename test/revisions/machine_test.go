@@ -24,13 +24,31 @@ import (
 const (
 	bad   = "bad"   // the handler that reloads the application fails
 	sick  = "sick"  // the health check fails
-	crash = "crash" // the application stops working, so the machine rolls the order back
+	crash = "crash" // like bad, but the machine rolls the order back
 
 	interrupted = "interrupted" // the agent is killed while it runs the handler with this name
 )
 
+// obstacle makes a machine fail whatever values it receives.
+type obstacle struct {
+	unwritable    string // path of a file that can't be written, or ""
+	undeletable   string // path of a file that can't be deleted, or ""
+	brokenCommand string // name of a command that fails, or ""
+}
+
+// dataState is the state of what an application's _install handler creates, and its _uninstall handler drops.
+type dataState string
+
+const (
+	dataIntact  dataState = "intact"
+	dataLeaving dataState = "left over from a removal"
+	dataDropped dataState = "dropped"
+)
+
 // machine is a simulated machine with its agent. The host and the agent have the machine's name.
 type machine struct {
+	obstacle
+
 	name      string
 	env       string
 	hostID    string
@@ -48,13 +66,13 @@ type machine struct {
 	drifted  map[string]bool              // paths of the files whose last alert has reported drift
 	// handled has, by application, its file at the time when its _install handler or the handler on-v last succeeded. An
 	// application has no entry until the former has.
-	handled   map[string]string
+	handled map[string]string
+	// data has no entry for an application whose _install handler has last run in an order that failed. A rollback doesn't
+	// restore it.
+	data      map[string]dataState
 	alerts    uint64
 	hasFailed bool // an order or a check has failed, and the machine has not recovered
 
-	unwritable    string // path of a file that can't be written, or ""
-	undeletable   string // path of a file that can't be deleted, or ""
-	brokenCommand string // name of a command that fails, or ""
 	// crashed returns the application that doesn't work with a machine's files, or "". If it is nil, an application
 	// crashes when it receives the word crash.
 	crashed func(*machine) string
@@ -82,6 +100,7 @@ func newMachine(env, name string) *machine {
 		due:        map[string]bool{},
 		drifted:    map[string]bool{},
 		handled:    map[string]string{},
+		data:       map[string]dataState{},
 		migratedIn: map[int]bool{},
 	}
 }
@@ -96,6 +115,7 @@ func (m *machine) clone() *machine {
 	copied.services = maps.Clone(m.services)
 	copied.loaded = maps.Clone(m.loaded)
 	copied.handled = maps.Clone(m.handled)
+	copied.data = maps.Clone(m.data)
 	copied.due = maps.Clone(m.due)
 	copied.drifted = maps.Clone(m.drifted)
 	copied.migratedIn = maps.Clone(m.migratedIn)
@@ -302,13 +322,15 @@ func (m *machine) run(steps []step) []agents.StepOutcome {
 	m.orders++
 	before := m.clone()
 	outcomes := m.runSteps(steps)
-	if app := m.findCrash(before, steps); app != "" {
+	crashed := m.findCrash(before, steps)
+	m.updateData(steps, outcomes, crashed != "")
+	if crashed != "" {
 		m.rollBack(before, steps)
-		return undoneOutcomes(steps, app)
+		return undoneOutcomes(steps, crashed)
 	}
 
 	m.forgetCommands(steps[:len(steps)-len(m.failed)])
-	m.hasFailed = m.hasFailed && (len(m.failed) > 0 || m.has(bad) || m.has(sick))
+	m.hasFailed = m.hasFailed && (len(m.failed) > 0 || m.has(bad) || m.has(crash) || m.has(sick))
 	return outcomes
 }
 
@@ -352,8 +374,37 @@ func (m *machine) runSteps(steps []step) (outcomes []agents.StepOutcome) {
 	return outcomes
 }
 
-// isAbandoned reports whether a step runs a command that the machine doesn't have, and that its order releases. The real
-// agent ignores such a step.
+// runs reports whether a step runs the command whose name is a prefix and the name of its application.
+func (s step) runs(prefix string) bool {
+	return s.Verb == "act" && s.Origin.Name == prefix+s.Origin.Application
+}
+
+// uninstalls reports whether a step is part of the removal of an application that never drops a file or a package.
+func (s step) uninstalls() bool {
+	return s.runs("uninstall-") || (s.Verb == "release" && s.Type != "commands")
+}
+
+// updateData records what an order has done to the data of its applications.
+func (m *machine) updateData(steps []step, outcomes []agents.StepOutcome, isUndone bool) {
+	for i, s := range steps {
+		app := s.Origin.Application
+		hasRun := outcomes[i].Changed
+		switch {
+		case s.runs("uninstall-") && hasRun:
+			m.data[app] = dataDropped
+		// The report of a rollback doesn't say which steps were skipped.
+		case s.uninstalls() && m.data[app] == dataIntact && (isUndone || !outcomes[i].Skipped):
+			m.data[app] = dataLeaving
+		case s.runs("install-") && hasRun && (isUndone || len(m.failed) > 0):
+			delete(m.data, app)
+		case s.runs("install-") && hasRun:
+			m.data[app] = dataIntact
+		}
+	}
+}
+
+// isAbandoned reports whether a step runs a command that the machine doesn't have, and that its order releases. The
+// real agent ignores such a step.
 func (m *machine) isAbandoned(s step, steps []step) bool {
 	_, isStored := m.commands[s.Resource]
 	releases := func(other step) bool { return other.Verb == "release" && other.Resource == s.Resource }
@@ -372,14 +423,19 @@ func (m *machine) forgetCommands(succeeded []step) {
 	maps.DeleteFunc(m.commands, func(name, _ string) bool { return isReleased[name] })
 }
 
-// findCrash returns the application that the steps of an order have crashed, or "".
+// findCrash returns the application that the steps of an order have crashed, or "". Like the real agent, it
+// ignores an application that didn't work before, and an order with a migration, since neither is rolled back.
 func (m *machine) findCrash(before *machine, steps []step) string {
+	if slices.ContainsFunc(steps, func(s step) bool { return s.Once }) {
+		return ""
+	}
+
 	if m.crashed != nil && m.crashed(before) == "" {
 		return m.crashed(m)
 	}
 
 	for _, s := range steps {
-		if s.Type == "files" && strings.Contains(m.files[s.Resource], crash) {
+		if strings.Contains(m.files[s.Resource], crash) && !strings.Contains(before.files[s.Resource], crash) {
 			return s.Origin.Application
 		}
 	}
@@ -401,8 +457,8 @@ func (m *machine) rollBack(before *machine, steps []step) {
 	m.hasFailed = true
 }
 
-// undoneOutcomes returns the outcomes of an order that was rolled back. The last step of the crashed application carries
-// the report.
+// undoneOutcomes returns the outcomes of an order that was rolled back. The last step of the crashed application
+// carries the report.
 func undoneOutcomes(steps []step, app string) (outcomes []agents.StepOutcome) {
 	reporter := len(steps) - 1
 	for i, s := range steps {
@@ -567,7 +623,7 @@ func (m *machine) runHandler(s step) error {
 	}
 
 	content, exists := m.files[input]
-	if strings.Contains(content, bad) || (!exists && strings.HasPrefix(name, "/")) {
+	if breaksOrder(content) || (!exists && strings.HasPrefix(name, "/")) {
 		return fmt.Errorf("%s failed", name)
 	}
 

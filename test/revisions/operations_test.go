@@ -5,9 +5,11 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -55,6 +57,7 @@ type generator struct {
 	defersAll bool // every write is planned as if it affected many hosts
 	isStaged  bool // Prod is promoted from Staging
 	returns   bool // Prod returns to earlier times
+	isPlain   bool // see vary
 }
 
 func pick[T any](g *generator, choices ...T) T { return choices[g.IntN(len(choices))] }
@@ -69,7 +72,7 @@ func generate(seed uint64, length int) (sequence []operation) {
 	}{
 		{16, g.edit}, {9, g.control}, {2, g.enroll}, {3, g.presence}, {1, g.pauseHost}, {2, g.window},
 		{2, g.selection}, {1, g.drift}, {1, g.leaderChange}, {2, g.after}, {1, g.once}, {2, g.relabel},
-		{2, g.lateHost}, {4, g.repair},
+		{2, g.lateHost}, {4, g.repair}, {2, g.obstacle},
 	} {
 		weighted = append(weighted, slices.Repeat([]func() operation{kind.generate}, kind.weight)...)
 	}
@@ -80,6 +83,14 @@ func generate(seed uint64, length int) (sequence []operation) {
 	if g.isStaged {
 		weighted = append(weighted, g.trackOperations()...)
 		sequence = append(sequence, g.stage())
+	}
+
+	// A story is most likely to go as intended before anything else has happened.
+	if stories := g.stories(); seed%5 < uint64(len(stories)) {
+		g.isPlain = seed < 5
+		sequence = append(sequence, stories[seed%5]()...)
+		g.isPlain = false
+		length -= storyLength
 	}
 
 	if seed%4 == 0 || seed%10 == 1 {
@@ -98,6 +109,11 @@ func generate(seed uint64, length int) (sequence []operation) {
 			sequence = append(sequence, g.lateFailure()...)
 		}
 
+		if g.IntN(20) == 0 {
+			sequence = append(sequence, pick(g, g.stories()...)()...)
+			continue
+		}
+
 		sequence = append(sequence, pick(g, weighted...)())
 		sequence = append(sequence, g.progress()...)
 	}
@@ -113,7 +129,7 @@ func (g *generator) token(prefix string) string {
 
 // riskyToken returns a token that may break the machines that receive it.
 func (g *generator) riskyToken(prefix string) string {
-	return g.token(pick(g, prefix, prefix, prefix, prefix, bad, bad, sick))
+	return g.token(pick(g, prefix, prefix, prefix, prefix, prefix, bad, bad, sick, crash))
 }
 
 func (g *generator) selector() string {
@@ -164,7 +180,7 @@ func (g *generator) row() row {
 func (g *generator) value(r row) string {
 	switch {
 	case r.kind == appRow && r.name == "web":
-		return pick(g, "", oncePrefix) + g.riskyToken("T")
+		return pick(g, "", oncePrefix) + pick(g, "", "", offMark) + g.riskyToken("T")
 	case r.kind == appRow:
 		return g.riskyToken("T")
 	case r.kind == roleRow && r.name == "spare":
@@ -197,6 +213,10 @@ func (g *generator) edit() operation {
 		rows[r] = g.value(r)
 	}
 
+	if g.IntN(6) == 0 {
+		return byApply(g.write(rows))
+	}
+
 	return g.write(rows)
 }
 
@@ -226,9 +246,11 @@ func (g *generator) after() operation {
 }
 
 // write returns the operation that writes some rows.
-func (g *generator) write(rows desired) operation {
+func (g *generator) write(rows desired) operation { return g.writeIn(rows, g.waves()) }
+
+// writeIn is like write, with the specified waves.
+func (g *generator) writeIn(rows desired, w waves) operation {
 	g.rows = append(g.rows, rows.sortedRows()...)
-	w := g.waves()
 	isDeferred := g.IntN(6) == 0 || g.defersAll
 	g.writes++
 	number := g.writes
@@ -279,7 +301,7 @@ func (g *generator) lateFailure() []operation {
 		o.connectAll()
 	}}
 
-	settle := operation{"settle", (*oracle).settleAndCheck}
+	settle := settling()
 	return []operation{release, settle, g.edit(), settle, g.write(desired{written: g.token("v")}), settle}
 }
 
@@ -291,19 +313,36 @@ func (o *oracle) edit(rows desired, w waves) response {
 	}
 
 	req := requests[0]
-	if len(requests) > 1 {
+	if o.editsRepair {
+		req = apply(requests...)
+	} else if len(requests) > 1 {
 		req = site(requests...)
 		req.body.(object)["override"] = o.overrides
 	}
 
 	result := o.attempt(req.with(w.query()))
+	if result.isSuccess() && o.editsRepair {
+		o.omitRepairs(result)
+		defer o.expectRepairs(result.rollout())
+	}
+
 	if result.isSuccess() {
 		o.seen[fmt.Sprintf("write of %d rows", len(changed))]++
 		o.seen["write of "+changed.sortedRows()[0].kind]++
-		o.recordWrite(o.addWrite(changed), result.rollout(), w)
+		added := o.addWrite(changed)
+		added.isFromSite = o.editsRepair || len(requests) > 1
+		o.recordWrite(added, result.rollout(), w)
 	}
 
 	return result
+}
+
+// omitRepairs removes the rollouts from the response to an apply whose revision has started none. They are repairs.
+func (o *oracle) omitRepairs(result response) {
+	number, _ := strconv.Atoi(result.header.Get(spec.HeaderRevision)) // without a revision, no rollout matches
+	if id := result.rollout(); id != "" && !slices.Contains(o.rollout(id).Revisions, number) {
+		result.header.Del(spec.HeaderRollout)
+	}
 }
 
 // requestsFor returns the rows that differ from the current state, and the requests that write them.
@@ -317,8 +356,8 @@ func (o *oracle) requestsFor(rows, current desired) (changed desired, requests [
 
 		changed[r] = rows[r]
 		requests = append(requests, o.requestFor(r, rows[r]))
-		if r.kind == appRow && hasOnce(rows[r]) != hasOnce(current[r]) {
-			requests = append(requests, setMigration(r.name, hasOnce(rows[r])))
+		if r.kind == appRow && variantOf(rows[r]) != variantOf(current[r]) {
+			requests = append(requests, setVariant(r.name, rows[r]))
 		}
 	}
 
@@ -376,20 +415,21 @@ func (o *oracle) requestFor(r row, value string) request {
 	return set(owner, r.name, value)
 }
 
-// setMigration returns the request that adds the command migrate to an application, or removes it.
-func setMigration(name string, isPresent bool) request {
-	app := withKeyHandler(application(name), "v")
-	if isPresent {
-		app = withMigration(app, "w")
-	}
-
-	return request{"PUT", org + "/applications/" + name, object{"resources": app["resources"]}}
+// setVariant returns the request that gives an application the commands and the service for a token.
+func setVariant(name, token string) request {
+	app := applicationFor(name, token)
+	parts := object{"resources": app["resources"], "services": app["services"]}
+	return request{"PUT", org + "/applications/" + name, parts}
 }
 
 // control pauses, resumes, cancels, retries or reverts the rollout that carries a recent write.
 func (g *generator) control() operation {
 	verb := pick(g, "pause", "pause", "resume", "resume", "cancel", "cancel", "retry", "revert", "revert")
-	target := g.writes - pick(g, 0, 0, 0, 1, 1, 2, 3)
+	return g.controlWrite(verb, g.writes-pick(g, 0, 0, 0, 1, 1, 2, 3))
+}
+
+// controlWrite applies a verb to the rollout that carries the write with the number target.
+func (g *generator) controlWrite(verb string, target int) operation {
 	w := waves{}
 	if verb == "revert" {
 		w.batch = pick(g, 0, 1)
@@ -451,6 +491,7 @@ func (o *oracle) control(id, verb string, w waves) string {
 		t.isResumed = true
 		t.holds = nil
 		t.state = model.RolloutRunning
+		o.suspects = slices.DeleteFunc(o.suspects, func(s suspect) bool { return s.revision.rollout == t })
 		o.quarantines = slices.DeleteFunc(o.quarantines, func(q quarantine) bool {
 			// A promotion with an override carries the value of a canceled one.
 			return q.revision.rollout == t || slices.Contains(slices.Collect(maps.Values(t.rows())), q.token)
@@ -594,6 +635,7 @@ func (g *generator) selection() operation {
 
 		o.selections[id] = &selection{token: token, earlier: map[string]string{}}
 		if token == "" {
+			o.hasReapplied = true
 			o.expectActions(id)
 		}
 	}}
@@ -645,21 +687,28 @@ func (g *generator) repair() operation {
 			o.tamper(m, app, content)
 		}
 
-		if !o.attempt(req).isSuccess() {
-			return
-		}
-
-		for _, r := range o.revisions {
-			r.isWithdrawable = r.isCanceled
-		}
-
-		for _, open := range list[model.Rollout](o.cluster, org+"/rollouts/?state=running") {
-			o.expectActions(open.ID)
-			if strings.HasPrefix(open.Description, "Repair") && o.selections[open.ID].started == nil {
-				o.selections[open.ID].started = map[string]bool{}
-			}
+		if o.attempt(req).isSuccess() {
+			o.expectRepairs("")
 		}
 	})
+}
+
+// expectRepairs notes that the last request may have started repairs. edit is the rollout of its own revision, or "".
+func (o *oracle) expectRepairs(edit string) {
+	for _, r := range o.revisions {
+		r.isWithdrawable = r.isCanceled
+	}
+
+	for _, open := range list[model.Rollout](o.cluster, org+"/rollouts/?state=running") {
+		if open.ID == edit {
+			continue
+		}
+
+		o.expectActions(open.ID)
+		if strings.HasPrefix(open.Description, "Repair") && o.selections[open.ID].started == nil {
+			o.selections[open.ID].started = map[string]bool{}
+		}
+	}
 }
 
 func (g *generator) leaderChange() operation {
@@ -669,7 +718,7 @@ func (g *generator) leaderChange() operation {
 // progress returns operations that let the leader and the agents do all, some or none of their work.
 func (g *generator) progress() (steps []operation) {
 	if g.IntN(5) < 2 {
-		return []operation{{"settle", (*oracle).settleAndCheck}}
+		return []operation{settling()}
 	}
 
 	for range g.IntN(5) {
@@ -691,6 +740,7 @@ func (g *generator) progress() (steps []operation) {
 func (o *oracle) finish() {
 	o.connectAll()
 	for _, m := range o.machines {
+		m.obstacle = obstacle{}
 		if o.pausedHosts[m.name] {
 			o.togglePause(m)
 		}
@@ -703,12 +753,12 @@ func (o *oracle) finish() {
 	o.observe()
 	o.revertCanceledMigrations()
 	o.correctMistakes()
-	o.finishRollouts()
+	o.finishTrack(apply())
 	if o.isStaged {
 		o.log = append(o.log, "    promote")
 		o.promote(0, true, waves{})
 		o.observe()
-		o.finishRollouts()
+		o.finishTrack(promote(prod))
 		if rows := o.changesTo(o.latest()); len(rows) > 0 {
 			o.violated(9, "Prod still lacks %v", rows)
 		}
@@ -731,13 +781,27 @@ func (o *oracle) finish() {
 	}
 }
 
+// finishTrack finishes the rollouts. It sends one request for repairs if a rollout stays stopped, or if an obstacle may
+// have left failed work that no correction concerns.
+func (o *oracle) finishTrack(repair request) {
+	o.finishRollouts()
+	if !o.hadObstacle && len(list[model.Rollout](o.cluster, org+"/rollouts/?state=stopped")) == 0 {
+		return
+	}
+
+	o.log = append(o.log, "    repair with "+repair.path)
+	o.attempt(repair)
+	o.expectRepairs("")
+	o.observe()
+	o.finishRollouts()
+}
+
+// finishRollouts unblocks the rollouts until that has no more effect.
 func (o *oracle) finishRollouts() {
-	// A resumed rollout may stop again at each of its hosts.
-	const retries = 6
-	for round := range retries + len(o.machines) + 1 {
-		// Two stopped rollouts can hold back each other's retries, until someone resumes one of them.
+	retried := map[string]bool{}
+	for range 20 {
 		o.settle()
-		if !o.unblockRollouts(round < retries) {
+		if !o.unblockRollouts(retried) {
 			return
 		}
 	}
@@ -765,7 +829,7 @@ func (o *oracle) correctMistakes() {
 	corrections := desired{}
 	for _, r := range o.revisions {
 		for written, value := range r.rows {
-			if strings.Contains(value, bad) || strings.Contains(value, sick) {
+			if breaksOrder(value) || strings.Contains(value, sick) {
 				corrections[written] = o.correction(written, r.number)
 			}
 
@@ -797,41 +861,64 @@ func (o *oracle) correctMistakes() {
 	o.observe()
 }
 
-// correction returns a harmless value for a row. It keeps the command migrate as it is, because a site may not repeat
+// correction returns a harmless value for a row. It keeps the variant of an application, because a site may not repeat
 // a canceled edit of a resource.
 func (o *oracle) correction(of row, number int) string {
-	token := fmt.Sprintf("fix%d.", number)
-	if hasOnce(o.latest()[of]) {
-		return oncePrefix + token
-	}
-
-	return token
+	return fmt.Sprintf("%sfix%d.", variantOf(o.latest()[of]), number)
 }
 
-// unblockRollouts resumes the paused and stuck rollouts, and retries or resumes the stopped ones. It reports whether
+// unblockRollouts retries each stopped rollout once, and resumes those that have a reasonToResume. It reports whether
 // there were any.
-func (o *oracle) unblockRollouts(mayRetry bool) (found bool) {
+func (o *oracle) unblockRollouts(retried map[string]bool) (found bool) {
 	for _, open := range list[model.Rollout](o.cluster, org+"/rollouts/?state=open") {
-		verb := map[model.RolloutState]string{model.RolloutPaused: "resume", model.RolloutStopped: "retry"}[open.State]
+		verb := "resume"
+		reason := o.reasonToResume(open)
+		if open.State == model.RolloutStopped && !retried[open.ID] && slices.Contains(open.Actions, "retry") {
+			retried[open.ID] = true
+			verb = "retry"
+			reason = "it has stopped"
+		}
 
-		// A host that has moved to Prod may wait for a role there, until the correction is promoted.
-		awaitsMovedHost := o.isStaged && strings.Contains(open.Reason, "must go first are unreachable") &&
-			slices.ContainsFunc(o.machines, func(m *machine) bool { return m.waitsForRole })
-		if verb == "" && !awaitsMovedHost && !strings.Contains(open.Reason, "no reachable host provides") {
+		if reason == "" {
 			continue
 		}
 
-		// Resuming can't end a rollout that has only failed hosts.
-		needsRetry := open.Counts.Succeeded+open.Counts.Pending == 0
-		if (!mayRetry && !needsRetry) || !slices.Contains(open.Actions, verb) {
-			verb = "resume"
-		}
-
 		found = true
-		o.log = append(o.log, fmt.Sprintf("    %s %q", verb, open.Description))
+		o.seen[verb+" because "+reason]++
+		o.log = append(o.log, fmt.Sprintf("    %s %q, because %s", verb, open.Description, reason))
 		o.control(open.ID, verb, waves{})
 		o.observe()
 	}
 
 	return found
+}
+
+// reasonToResume returns why only a person can continue a rollout although all mistakes are corrected, or "".
+func (o *oracle) reasonToResume(open model.Rollout) string {
+	waitsForRole := slices.ContainsFunc(o.machines, func(m *machine) bool { return m.waitsForRole })
+	switch {
+	case open.State == model.RolloutPaused:
+		return "it is paused"
+	case strings.Contains(open.Reason, "no reachable host provides"):
+		return "a role that goes first has no host"
+	case o.isStaged && waitsForRole && strings.Contains(open.Reason, "must go first are unreachable"):
+		return "a host that has moved to Prod waits for a role there, until the correction is promoted"
+	case open.Counts.Failed > 0: // none of the other reasons excuses a host that is still failing
+	case strings.Contains(open.Reason, "cannot leave its host lists"):
+		return "it has stopped for a balancer, and has no host to retry"
+	case strings.Contains(open.Reason, "failed hosts are repaired") && !o.belongsToSite(open.ID):
+		return "its hosts are repaired, but no apply continues a manual edit"
+	// Docs: "A stopped rollout doesn't continue with values that have failed until"
+	case strings.Contains(open.Reason, "no host has passed") && slices.ContainsFunc(o.failedValues, o.isSpared):
+		return "a failed host was spared a harmless value that other hosts should have"
+	}
+
+	return ""
+}
+
+// belongsToSite reports whether all revisions of a rollout come from applies and promotions.
+func (o *oracle) belongsToSite(id string) bool {
+	t := o.tracked(id)
+	isManual := func(r *revision) bool { return !r.isFromSite && r.route != promoted }
+	return t != nil && !slices.ContainsFunc(t.revisions, isManual)
 }

@@ -27,6 +27,9 @@ import (
 //  9. Once hosts are online, windows are open and mistakes are corrected, every rollout ends.
 //  10. A host is in sync only if its machine has its view, and has run the handlers for it.
 //  11. Once the leader has planned everything, each host's target matches its view.
+//  12. No task of an order contradicts the host's view, whatever has failed before (troubleoracle_test.go).
+//  13. A value that has stopped a rollout, and that no host has passed, reaches at most one more host at a time until
+//     someone resumes the rollout.
 //
 // It keeps its own list of revisions, and renders them with its own code (desired_test.go). From the API it learns only
 // when a host has its turn and when a rollout is released, and it checks that each of these events is allowed. Every
@@ -47,6 +50,7 @@ type revision struct {
 	isCanceled     bool
 	isWithdrawable bool            // a repair has started after it was canceled
 	reverts        *trackedRollout // nil unless it is a revert
+	isFromSite     bool            // an apply has written it
 	isMove         bool            // it has the rows that a host has taken along to the other track
 	isUndone       bool            // Prod has returned to a time before it, or it is a reverted hotfix
 	rollout        *trackedRollout // the last rollout that carried it; nil if it never had one
@@ -98,12 +102,17 @@ type quarantine struct {
 // oracle follows a cluster, and fails the test when it breaks an invariant.
 type oracle struct {
 	*cluster
-	revisions   []*revision
-	rollouts    []*trackedRollout
-	selections  map[string]*selection // by the ID of the rollout
-	quarantines []quarantine
-	migrations  []migration
-	overrides   []int // the revisions that each site overrides
+	revisions    []*revision
+	rollouts     []*trackedRollout
+	selections   map[string]*selection // by the ID of the rollout
+	quarantines  []quarantine
+	suspects     []suspect
+	failedValues []failedValue
+	migrations   []migration
+	overrides    []int // the revisions that each site overrides
+	editsRepair  bool  // edits are sent as an apply with repairs
+	hadObstacle  bool  // some machine has had an obstacle
+	hasReapplied bool  // someone has asked hosts to reapply their desired state
 
 	isStaged     bool              // Prod is promoted from Staging
 	moments      []moment          // one for each operation since then
@@ -115,11 +124,13 @@ type oracle struct {
 	pausedHosts map[string]bool
 	moved       map[string]bool // hosts that have changed their environment
 
-	judged     map[string]bool              // IDs of the orders that were checked
-	uncertain  map[string]map[string]bool   // by host, the applications whose files have drifted or missed a step
-	actions    map[string]bool              // hosts that may have queued actions
-	installing map[string]bool              // new hosts that have not finished their first changes
-	sent       map[string]map[string]string // by host, the file of each application as it was last sent
+	judged     map[string]bool                // IDs of the orders that were checked
+	uncertain  map[string]map[string]bool     // by host, the applications whose files have drifted or missed a step
+	actions    map[string]bool                // hosts that may have queued actions
+	installing map[string]bool                // new hosts that have not finished their first changes
+	sent       map[string]map[string]string   // by host, the file of each application as it was last sent
+	queuedWith map[string][]map[string]string // by ID of a change that may be an action, the possibleFiles at first
+	working    map[string]map[string]string   // like sent, but from before the host's current failure
 	lastIndex  uint64
 	seen       map[string]int // how often each kind of event has happened
 
@@ -364,6 +375,10 @@ func (o *oracle) observeLateHosts(t *trackedRollout) {
 		return
 	}
 
+	if t.holds == nil && current == model.RolloutStopped {
+		o.addSuspects(t)
+	}
+
 	t.holds = map[string]bool{}
 	for _, h := range o.rolloutHosts(t.id) {
 		if h.State == model.RolloutPending && len(h.Changes) > 0 && (t.isPaused || h.Wave == 0) {
@@ -421,6 +436,7 @@ func (o *oracle) observeOrders() {
 
 	// A quarantine never restarts, because a later promotion may deliver its value again with an override.
 	o.quarantines = slices.DeleteFunc(o.quarantines, func(q quarantine) bool { return !o.isFailing(q.token, q.exempt) })
+	o.suspects = slices.DeleteFunc(o.suspects, func(s suspect) bool { return o.headOf(s.revision)[s.written] != s.token })
 	for _, m := range o.machines {
 		if id, steps := o.openOrder(m); id != "" && !o.judged[id] {
 			o.judged[id] = true
@@ -445,6 +461,7 @@ func (o *oracle) observeRollout(t *trackedRollout) {
 	if status.State == model.RolloutStopped && t.state != model.RolloutStopped {
 		o.seen["stop"]++
 		o.quarantineBadValues(t)
+		o.addSuspects(t)
 	}
 
 	t.state = status.State
@@ -681,16 +698,16 @@ func (o *oracle) hasOwnX(m *machine, token string) bool {
 func (o *oracle) quarantineBadValues(t *trackedRollout) {
 	for _, r := range t.revisions {
 		for _, token := range r.rows {
-			if strings.Contains(token, bad) && o.isFailing(token, r.turns) {
+			if breaksOrder(token) && o.isFailing(token, r.turns) {
 				o.quarantines = append(o.quarantines, quarantine{token, r, maps.Clone(r.turns)})
 			}
 		}
 	}
 }
 
-// isFailing reports whether one of the hosts has a bad token in a file.
+// isFailing reports whether one of the hosts was last sent a token that it can't pass.
 func (o *oracle) isFailing(token string, hosts map[string]bool) bool {
-	return slices.ContainsFunc(o.machines, func(m *machine) bool { return hosts[m.name] && m.has(token) })
+	return slices.ContainsFunc(o.machines, func(m *machine) bool { return hosts[m.name] && o.wasSent(m, token) })
 }
 
 // checkUnsent checks that a host has at most one configuration change that is waiting to be sent.
@@ -713,6 +730,10 @@ func (o *oracle) checkUnsent(m *machine) {
 	for _, change := range open {
 		if change.Order == "" && len(lookup.WithTasks(view, change).Tasks) > 0 {
 			unsent++
+		}
+
+		if o.actions[m.name] && o.queuedWith[change.ID] == nil {
+			o.queuedWith[change.ID] = o.possibleFiles(m)
 		}
 	}
 

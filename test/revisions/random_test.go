@@ -75,6 +75,7 @@ func TestRandomSequencesKeepTheInvariants(t *testing.T) {
 		"late host held", "continuation", "in sync", "reference", "turn of a repair",
 		"ordered turn", "unlisting", "ordered installation", "migration", "skipped migration",
 		"promotion", "partial promotion", "hotfix", "protected hotfix", "direct write", "return", "move",
+		"order after a rollback", "order after a failed removal", "order after a skipped service", "spared host",
 	} {
 		if ran >= fixedSeeds && seen[event] < 10 {
 			t.Errorf("the event %q happened only %d times", event, seen[event])
@@ -196,6 +197,8 @@ func newOracle(c *cluster, seen map[string]int) *oracle {
 		actions:     map[string]bool{},
 		installing:  map[string]bool{},
 		sent:        map[string]map[string]string{},
+		queuedWith:  map[string][]map[string]string{},
+		working:     map[string]map[string]string{},
 		started:     map[int]string{},
 		numbered:    map[int]*revision{},
 		seen:        seen,
@@ -204,10 +207,11 @@ func newOracle(c *cluster, seen map[string]int) *oracle {
 	initial := initialState()
 	requests := []request{o.requestFor(hostList(), initial[hostList()])}
 	for _, app := range appNames() {
-		requests = append(requests, createApplication(withKeyHandler(application(app), "v")))
+		requests = append(requests, createApplication(applicationFor(app, "")))
 		requests = append(requests, setTemplate(app, template(app, initial[row{appRow, "", app}])))
 	}
 
+	requests = append(requests, request{"POST", org + "/applications/web/files/unit/content", upload(unitTemplate)})
 	for _, role := range roleNames() {
 		selector, apps := parseRole(initial[row{roleRow, "", role}])
 		requests = append(requests, createRole(role, selector, apps...))

@@ -91,6 +91,8 @@ func filesOf(m *machine) map[string]string {
 func (o *oracle) checkOrder(m *machine, steps []step) {
 	o.seen["order"]++
 	o.checkMigration(m, steps)
+	o.checkTasks(m, steps)
+	o.recordFailedValues(m)
 
 	// Docs: "A host skips the tasks after a failed one, so it can have a part of a change"
 	uncertain := o.uncertain[m.name]
@@ -112,7 +114,7 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 			o.checkInstallation(m, app)
 		}
 
-		if s.Type != "files" {
+		if s.Type != "files" || s.Resource == unitFile {
 			continue
 		}
 
@@ -151,6 +153,9 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 	if hasFiles && !isRepetition {
 		o.checkFiles(m, files, ignored)
 	}
+
+	o.checkSuspects(m)
+	o.countTrouble(m)
 }
 
 // checkTokens checks that a host may receive each value in a file.
@@ -315,8 +320,10 @@ func (o *oracle) settleAndCheck() {
 }
 
 // checkHandlers checks that each application of a machine has run _install, and has handled the value of v that its file
-// shows.
+// shows. It also checks the service and the data.
 func (o *oracle) checkHandlers(m *machine) {
+	o.checkService(m)
+	o.checkData(m)
 	for app, content := range filesOf(m) {
 		handled, isInstalled := m.handled[app]
 		if !isInstalled {

@@ -1,0 +1,246 @@
+package revisions
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// possibleFiles returns the files of each view that a host may have.
+func (o *oracle) possibleFiles(m *machine) (all []map[string]string) {
+	for includes := range o.views(m) {
+		all = append(all, stateOf(o.revisions, includes).render(m))
+	}
+
+	return all
+}
+
+// checkTasks checks that one view of a host explains all steps of a new order.
+func (o *oracle) checkTasks(m *machine, steps []step) {
+	for _, s := range steps {
+		if app := s.Origin.Application; s.runs("install-") && m.data[app] == dataIntact {
+			o.violated(12, "%s runs the _install handler of %s, which has never left it", m.name, app)
+		}
+	}
+
+	views := o.possibleFiles(m)
+
+	// Docs: "One that was queued before an edit runs first, with the earlier values."
+	if !slices.ContainsFunc(steps, step.uninstalls) {
+		order, _ := state.Find[model.Order](o.db.Local(), model.OpenOrderOf(m.hostID))
+		views = append(views, o.queuedWith[order.ChangeID]...)
+	}
+
+	var problems []string
+	for _, files := range views {
+		at := slices.IndexFunc(steps, func(s step) bool { return s.contradicts(files[s.Origin.Application]) })
+		if at < 0 {
+			return
+		}
+
+		problems = append(problems, fmt.Sprintf("%q contradicts the view %v", steps[at].Description, files))
+	}
+
+	o.violated(12, "on %s, %s", m.name, strings.Join(slices.Compact(problems), ", and "))
+}
+
+// contradicts reports whether a step is wrong for a host on which its application should have a file. file is "" if the
+// host should not have the application.
+func (s step) contradicts(file string) bool {
+	switch {
+	case s.Type == "commands" && s.Verb != "act": // it only stores or forgets the command
+		return false
+	case s.uninstalls():
+		return file != ""
+	case file == "":
+		return !s.IfNotified // removing a file notifies its handlers
+	case s.Type == "services" && s.Verb == "apply":
+		return s.stopsService() != isOff(file)
+	case s.Type == "services":
+		return isOff(file) && !strings.HasPrefix(s.Action, "try-")
+	case s.Resource == unitFile:
+		return s.content != unitFor(file)
+	case s.Type == "files":
+		values, _, _ := strings.Cut(s.content, " |")
+		return values != file
+	}
+
+	return s.isMigration() && !hasOnce(file)
+}
+
+// checkService checks that the service of a machine with no work left runs if it should, and has read its current file.
+func (o *oracle) checkService(m *machine) {
+	file := m.files[fileOf("web")]
+	loaded, isRunning := m.loaded[webService]
+	switch {
+	case m.files[unitFile] != unitFor(file):
+		o.violated(10, "%s has the file %q, but the unit %q", m.name, file, m.files[unitFile])
+	case isRunning != (file != "" && !isOff(file)):
+		o.violated(10, "%s has the file %q, but its service is running: %t", m.name, file, isRunning)
+	case isRunning && loaded[unitFile] != unitFor(file):
+		o.violated(10, "%s has the file %q, but its service runs with %q", m.name, file, loaded[unitFile])
+	}
+}
+
+// checkData checks that a machine with no work left has run _uninstall for exactly the applications that have left it.
+func (o *oracle) checkData(m *machine) {
+	for app, data := range m.data {
+		// Docs: "`muster host reapply`, which removes its resources without the handler."
+		if data == dataLeaving && o.hasReapplied {
+			continue
+		}
+
+		if _, isInstalled := m.files[fileOf(app)]; isInstalled == (data == dataDropped) {
+			o.violated(10, "%s has the files %v, but the data of %s is %s", m.name, filesOf(m), app, data)
+		}
+	}
+}
+
+// breaksOrder reports whether every order fails that writes a value. No host can therefore pass it.
+func breaksOrder(value string) bool {
+	return strings.Contains(value, bad) || strings.Contains(value, crash)
+}
+
+// suspect is a value that has stopped a rollout, and that no host can pass. Unlike a quarantine, it remains after the
+// failed hosts have lost the value.
+type suspect struct {
+	token    string
+	written  row
+	revision *revision
+	ahead    map[*machine]string // the machines to which the rollout had yet to bring it, with their environments
+}
+
+// wasSent reports whether a value is in the files that a host was last sent.
+func (o *oracle) wasSent(m *machine, token string) bool { return hasToken(o.sent[m.name], token) }
+
+func hasToken(files map[string]string, token string) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(files)), func(file string) bool {
+		return slices.Contains(strings.Fields(file), token)
+	})
+}
+
+// headOf returns the newest state of the track of a revision.
+func (o *oracle) headOf(r *revision) desired {
+	if r.route.changesProd() {
+		return o.prodHead()
+	}
+
+	return o.latest()
+}
+
+// addSuspects records the values with which hosts have failed in a rollout that has just stopped.
+func (o *oracle) addSuspects(t *trackedRollout) {
+	hosts := o.rolloutHosts(t.id)
+	for _, r := range t.revisions {
+		for _, written := range r.rows.sortedRows() {
+			token := r.rows[written]
+			hasFailed := func(h model.RolloutHost) bool {
+				return h.State == model.RolloutFailed && o.wasSent(o.machine(h.Host), token)
+			}
+
+			if breaksOrder(token) && slices.ContainsFunc(hosts, hasFailed) {
+				o.suspects = append(o.suspects, suspect{token, written, r, o.machinesAhead(hosts, r, token)})
+			}
+		}
+	}
+}
+
+// machinesAhead returns the machines that would receive a value of a revision if its rollout continued.
+//
+// Docs: "A wave that has started always finishes"
+func (o *oracle) machinesAhead(hosts []model.RolloutHost, r *revision, token string) map[*machine]string {
+	ahead := map[*machine]string{}
+	for _, h := range hosts {
+		m := o.machine(h.Host)
+		isWaiting := h.State == model.RolloutPending && h.Wave == 0 && !r.turns[m.name] && !o.wasSent(m, token)
+		if isWaiting && hasToken(o.headOf(r).render(m), token) {
+			ahead[m] = m.env
+		}
+	}
+
+	return ahead
+}
+
+// checkSuspects checks, after a new order for a machine, that at most one further host has each suspect value.
+func (o *oracle) checkSuspects(m *machine) {
+	for _, s := range o.suspects {
+		// Docs: "A new rollout then delivers both revisions, starting with the hosts that failed."
+		if t := s.revision.rollout; t.isJoined && slices.Contains(t.failedBefore, m.name) {
+			delete(s.ahead, m)
+		}
+
+		var reached []string
+		for _, other := range o.machines {
+			if s.ahead[other] == other.env && o.wasSent(other, s.token) {
+				reached = append(reached, other.name)
+			}
+		}
+
+		if len(reached) > 1 {
+			o.violated(13, "%v receive %s, which has stopped a rollout, and which no host has passed", reached, s.token)
+		}
+	}
+}
+
+// failedValue is a value in the file of an application that was new to a machine when it failed. It may be harmless.
+// The value "" stands for the removal of the application.
+type failedValue struct {
+	machine    *machine
+	app, value string
+	position   int // among the words of the file
+}
+
+func (f failedValue) isIn(files map[string]string) bool {
+	words := strings.Split(files[f.app], " ")
+	return f.position < len(words) && words[f.position] == f.value
+}
+
+// recordFailedValues notes, before a new order, how a machine has fared with what it was last sent.
+func (o *oracle) recordFailedValues(m *machine) {
+	if !m.hasFailed {
+		o.working[m.name] = maps.Clone(o.sent[m.name])
+		return
+	}
+
+	for _, app := range appNames() {
+		for position, value := range strings.Split(o.sent[m.name][app], " ") {
+			if failed := (failedValue{m, app, value, position}); !failed.isIn(o.working[m.name]) {
+				o.failedValues = append(o.failedValues, failed)
+			}
+		}
+	}
+}
+
+// isSpared reports whether a machine has lost a value that it failed, although a present or future host should get it.
+func (o *oracle) isSpared(f failedValue) bool {
+	awaits := func(m *machine) bool {
+		return !f.isIn(o.sent[m.name]) && (f.isIn(o.latest().render(m)) || f.isIn(o.prodHead().render(m)))
+	}
+
+	isDeclared := f.value != "" && slices.Contains(slices.Collect(maps.Values(o.latest())), f.value)
+	return !f.isIn(o.sent[f.machine.name]) && (isDeclared || slices.ContainsFunc(o.machines, awaits))
+}
+
+// countTrouble counts what a new order has to do with the machine's last one.
+func (o *oracle) countTrouble(m *machine) {
+	if len(m.failed) == 0 {
+		return
+	}
+
+	for event, happened := range map[string]bool{
+		"order after a rollback":        len(m.events) > 0 && m.events[len(m.events)-1] == "roll back",
+		"order after a failed removal":  slices.ContainsFunc(m.failed, step.uninstalls),
+		"order after a skipped service": slices.ContainsFunc(m.failed, func(s step) bool { return s.Type == "services" }),
+		"spared host": slices.ContainsFunc(o.suspects, func(s suspect) bool {
+			return m.has(s.token) && !o.wasSent(m, s.token)
+		}),
+	} {
+		if happened {
+			o.seen[event]++
+		}
+	}
+}
