@@ -25,7 +25,6 @@ const (
 	kindRole = "role"
 )
 
-func hostIDs() []string     { return []string{"Staging/s1", "Staging/s2", "Prod/p1", "Prod/p2"} }
 func settingKeys() []string { return []string{"color", "size", "build"} }
 func labelKeys() []string   { return []string{"web", "db"} }
 
@@ -61,6 +60,9 @@ func (c config) list(kind, by string) (ids []string) {
 
 	return ids
 }
+
+// hostIDs returns the paths of the hosts, which no edit changes.
+func (c config) hostIDs() []string { return strings.Fields(c.get("", "hosts")) }
 
 // prune removes the fields that belong or refer to a removed object.
 func (c config) prune() {
@@ -158,7 +160,7 @@ func (c config) document() object {
 	}
 
 	hosts := object{}
-	for _, id := range hostIDs() {
+	for _, id := range c.hostIDs() {
 		hosts[id] = c.withCommonKeys(id, object{})
 	}
 
@@ -202,11 +204,15 @@ func (c config) values(id string, names []string) object {
 
 // The scripts of an application, which run in the agent's root. Files in the directory trouble make them fail.
 const (
-	// reloadScript stands in for a service, which loads all files in its directory.
-	reloadScript = `test ! -e trouble/handler; if grep -qs =bad etc/APP/*; then exit 1; fi; ` +
+	// reloadScript stands in for a service, which loads all files in its directory. It logs the values that it refuses.
+	reloadScript = `test ! -e trouble/handler; if grep -s =bad etc/APP/* >>run/refused; then exit 1; fi; ` +
 		`cat etc/APP/* >run/APP.loaded 2>/dev/null || :`
 	buildScript = `test ! -e trouble/step; echo "$BUILD" >run/APP.built; echo APP >>run/order`
 	builtScript = `grep -qsx "$BUILD" run/APP.built`
+
+	// These two are the handlers for _install and _uninstall.
+	createScript = `echo data >run/APP.data`
+	dropScript   = `test ! -e trouble/removal; : >run/APP.data`
 )
 
 func (c config) application(app string) object {
@@ -215,13 +221,26 @@ func (c config) application(app string) object {
 		files = append(files, object{"path": "/" + file.path, "content": file.text, "notify": "run reload"})
 	}
 
+	// The agent rolls back a change that has a risky file if any of its steps fails.
+	if c.get(app, "risky") != "" {
+		files[0]["risky"] = object{"timeout": 60}
+	}
+
+	var handlers []object
+	for _, handler := range []struct{ on, command string }{{"_install", "create"}, {"_uninstall", "drop"}} {
+		action := object{"action": "execute", "resource": "resource://commands/" + handler.command}
+		handlers = append(handlers, object{"on": []string{handler.on}, "do": []object{action}})
+	}
+
 	defaults := object{"probe": ""}
 	for _, key := range settingKeys() {
 		defaults[key] = "default"
 	}
 
 	script := strings.NewReplacer("APP", app).Replace
-	return object{"defaults": defaults, "files": files, "commands": []object{
+	return object{"defaults": defaults, "files": files, "handlers": handlers, "commands": []object{
+		{"name": "create", "run": script(createScript)},
+		{"name": "drop", "run": script(dropScript)},
 		{"name": "reload", "run": script(reloadScript)},
 		{
 			"name":        "build",

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -83,6 +84,7 @@ func TestRandomHistoriesConverge(t *testing.T) {
 			}
 
 			e := &editor{random: rand.New(rand.NewPCG(seed, 0)), config: config{}}
+			e.config.set("", "hosts", hostsFor(seed))
 			h := newHistory(newWorkstation(t, bin, cluster), e, fmt.Sprint("shop", seed))
 			for _, s := range append(h.randomSteps(seed), step{"The final recovery", h.converge}) {
 				h.notef("\n# %s", s.name)
@@ -97,12 +99,22 @@ func TestRandomHistoriesConverge(t *testing.T) {
 	}
 }
 
+// hostsFor returns the hosts of a history. It takes three in one environment to see how many hosts follow a canary.
+func hostsFor(seed uint64) string {
+	if seed%quickSeeds < 2 {
+		return "Staging/s1 Staging/s2 Staging/s3 Prod/p1"
+	}
+
+	return "Staging/s1 Staging/s2 Prod/p1 Prod/p2"
+}
+
 func (h *history) randomSteps(seed uint64) []step {
 	troubles := h.troubles()
+	stories := h.stories()
 	first := int(seed % quickSeeds)
 	steps := []step{troubles[first], troubles[first+quickSeeds]}
-	for range 1 + h.random.IntN(3) {
-		steps = append(steps, pick(h.editor, troubles), pick(h.editor, h.routines()))
+	for range 1 + h.random.IntN(2) {
+		steps = append(steps, pick(h.editor, slices.Concat(troubles, stories)), pick(h.editor, h.routines()))
 	}
 
 	if len(h.cluster.Nodes) > 1 {
@@ -110,6 +122,12 @@ func (h *history) randomSteps(seed uint64) []step {
 	}
 
 	h.random.Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
+
+	// A story is most likely to go as intended before anything else has happened.
+	if first < len(stories) {
+		return slices.Insert(steps, 0, stories[first])
+	}
+
 	return steps
 }
 
@@ -146,7 +164,7 @@ func (h *history) expectNothingToDo() {
 
 // expectEqualTwins compares each host with a new one that receives only the last commit.
 func (h *history) expectEqualTwins() {
-	twins := h.newOrganization(h.name + "-twin")
+	twins := h.newOrganization(h.name+"-twin", h.config.hostIDs())
 	for i, m := range h.machines {
 		if text := h.observe(m).differences(twins.observe(twins.machines[i])); text != "" {
 			h.t.Errorf("%s differs from its twin:%s", m.id, text)

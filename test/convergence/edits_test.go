@@ -59,11 +59,11 @@ func (e *editor) someField(objects, names []string) field {
 // levels returns the objects that can have settings.
 func (e *editor) levels() []string {
 	roles := e.config.list(kindRole, "name")
-	return slices.Concat([]string{"", "", staging, prod}, roles, roles, hostIDs())
+	return slices.Concat([]string{"", "", staging, prod}, roles, roles, e.config.hostIDs())
 }
 
 func (e *editor) someSetting() field { return e.someField(e.levels(), settingKeys()) }
-func (e *editor) someLabel() field   { return e.someField(hostIDs(), labelKeys()) }
+func (e *editor) someLabel() field   { return e.someField(e.config.hostIDs(), labelKeys()) }
 
 func (e *editor) someAssignment() field {
 	return e.someField(e.config.list(kindApp, "name"), e.config.list(kindRole, "name"))
@@ -105,10 +105,10 @@ func (e *editor) edits() []step {
 		{"Reorder roles", func() { c.set(e.some(kindRole), "priority", e.unique("")) }},
 		{"Move a role", func() { c.set(e.some(kindRole), "selects", pick(e, labelKeys())) }},
 
-		{"Add a label", func() { c.set(pick(e, hostIDs()), pick(e, labelKeys()), "member") }},
+		{"Add a label", func() { c.set(pick(e, c.hostIDs()), pick(e, labelKeys()), "member") }},
 		{"Remove a label", func() { delete(c, e.someLabel()) }},
 		{"Rename a label", func() { e.renameField(e.someLabel(), pick(e, labelKeys())) }},
-		{"Move a label", func() { e.moveField(e.someLabel(), pick(e, hostIDs())) }},
+		{"Move a label", func() { e.moveField(e.someLabel(), pick(e, c.hostIDs())) }},
 	}
 }
 
@@ -120,7 +120,7 @@ func (e *editor) createSite() {
 	}
 
 	e.addApp(e.some(kindRole))
-	for i, id := range hostIDs() {
+	for i, id := range e.config.hostIDs() {
 		e.config.set(id, labelKeys()[i%2], "member")
 		e.config.set(id, pick(e, labelKeys()), "member")
 	}

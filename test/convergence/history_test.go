@@ -53,7 +53,7 @@ func newHistory(w *workstation, e *editor, name string) *history {
 	h.createSite()
 	h.commit("Create the site")
 
-	h.organization = w.newOrganization(name)
+	h.organization = w.newOrganization(name, h.config.hostIDs())
 	h.saved = map[string]config{staging: h.head.after, prod: h.head.after}
 	h.delivered = map[string]commit{staging: h.head, prod: h.head}
 	return h

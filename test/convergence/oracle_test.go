@@ -2,6 +2,7 @@ package convergence
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -43,6 +44,7 @@ func (c config) expected(hostID string) snapshot {
 			want[file.path] = os.Expand(file.text, valueOf)
 		}
 
+		want["run/"+app+".data"] = "data\n"
 		want["run/"+app+".built"] = valueOf("build") + "\n"
 		for _, name := range want.below("etc/" + app + "/") {
 			want["run/"+app+".loaded"] += want[name]
@@ -156,6 +158,22 @@ func (o *organization) modificationTimes(m *machine) snapshot {
 	}))
 
 	return times
+}
+
+// hostsThatRefused returns the IDs of the hosts on which a service has ever refused a value.
+func (o *organization) hostsThatRefused(value string) (ids []string) {
+	for _, m := range o.machines {
+		log, err := os.ReadFile(m.path("run/refused"))
+		if !errors.Is(err, fs.ErrNotExist) {
+			o.must(err)
+		}
+
+		if strings.Contains(string(log), value) {
+			ids = append(ids, m.id)
+		}
+	}
+
+	return ids
 }
 
 // expectMatch fails the test unless all hosts of an environment have what a site declares.

@@ -107,7 +107,7 @@ type machine struct {
 func (m *machine) path(name string) string { return filepath.Join(m.dir, "root", name) }
 
 // newOrganization applies and promotes the checkout in a new organization, and enrolls new machines.
-func (w *workstation) newOrganization(name string) *organization {
+func (w *workstation) newOrganization(name string, hostIDs []string) *organization {
 	w.notef("\n# Create the organization %s", name)
 	o := &organization{workstation: w, name: name}
 	_, err := w.api.CreateOrganization(w.t.Context(), model.Organization{Name: name})
@@ -115,7 +115,7 @@ func (w *workstation) newOrganization(name string) *organization {
 	o.mustRun("apply", "--yes")
 	o.mustRun("promote", prod, "--yes")
 
-	for _, id := range hostIDs() {
+	for _, id := range hostIDs {
 		m := &machine{id: id, env: path.Dir(id), name: path.Base(id)}
 		token, err := w.api.CreateEnrollToken(w.t.Context(), name, m.env, spec.EnrollTokenRequest{Host: m.name})
 		w.must(err)
@@ -179,7 +179,7 @@ func (o *organization) settle() {
 		}
 
 		for _, host := range hosts.Items {
-			m := o.machines[slices.Index(hostIDs(), host.Environment+"/"+host.Name)]
+			m := o.machines[slices.IndexFunc(o.machines, func(m *machine) bool { return m.name == host.Name })]
 			isOnline := host.Agent == "online"
 			if isOnline != m.agent.Running() || (areAllUp && host.Status == model.StatusUpdating) {
 				return false, fmt.Errorf("%s is %s and %s: %s", m.id, host.Agent, host.Status, host.Reason)

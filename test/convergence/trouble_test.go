@@ -52,10 +52,14 @@ func (h *history) releaseBadValue() {
 // obstruct creates a directory on a random machine, and returns the machine's environment.
 func (h *history) obstruct(name string) string {
 	m := pick(h.editor, h.machines)
+	h.obstructMachine(m, name)
+	return m.env
+}
+
+func (h *history) obstructMachine(m *machine, name string) {
 	h.notef("%s$ mkdir -p /%s", m.name, name)
 	h.must(os.MkdirAll(m.path(name), 0o755))
 	h.obstacles = append(h.obstacles, m.path(name))
-	return m.env
 }
 
 func (h *history) failStep() {
