@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http/httptest"
+	"runtime/debug"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -114,5 +115,22 @@ func TestRequestStopsReadingWhenItsClientLeaves(t *testing.T) {
 		if late := reads.Load() - leaveAt; response.Code < 503 || late > 10 {
 			t.Errorf("%s: %d reads after the client has left: %d %.100s", request[1], late, response.Code, response.Body)
 		}
+	}
+}
+
+func TestDryRunContinuesAfterASlowPlanID(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	var wasSlow atomic.Bool
+	s.db.Store().OnRead(func(string, string, int) {
+		if !wasSlow.Load() && strings.Contains(string(debug.Stack()), "dryRunPlanID") {
+			wasSlow.Store(true)
+			time.Sleep(time.Second) // a slow read, after which the request gets a new deadline
+		}
+	})
+
+	s.play([]exchange{{"POST", web1 + "/applications/?dry_run=true", `{"application": "web"}`, 200, "site.conf"}})
+	if !wasSlow.Load() {
+		t.Error("the plan's ID has read nothing")
 	}
 }

@@ -158,7 +158,7 @@ func prepareDryRun(c *call) error {
 // commitWrite, it tries again with deferred changes if the result is too large.
 func tryWrite(c *call, view *state.View, then func(tx *state.Tx, at scope) error) error {
 	err := state.DryRun(view, c.caller.name).Try(func(tx *state.Tx) error {
-		release := tx.Until(c.req.Context())
+		release := tx.Until(currentContext{&c.request})
 		defer release()
 
 		state.Admit(tx, c.party())

@@ -118,7 +118,7 @@ func readOnce(c *call, view *state.View) (reply, error) {
 // authorizeInView must have succeeded for the view. A NotFound error from the handler is wrapped in missingError.
 func readResponse(c *call, view *state.View) (reply, error) {
 	// Expensive work on this view waits for the organization's share of the CPU, which is released on return.
-	view, release := view.WithAdmission(c.admit).Until(c.req.Context())
+	view, release := view.WithAdmission(c.admit).Until(currentContext{&c.request})
 	defer release()
 	defer c.endRead(time.Now())
 

@@ -128,6 +128,15 @@ func (r *request) setTimeout(d time.Duration) {
 	r.cancel = cancel
 }
 
+// currentContext follows a request's context, also when setTimeout cancels and replaces it. Use it only where Err is
+// polled, because a channel from Done belongs to one deadline.
+type currentContext struct{ r *request }
+
+func (c currentContext) Deadline() (time.Time, bool) { return c.r.req.Context().Deadline() }
+func (c currentContext) Done() <-chan struct{}       { return c.r.req.Context().Done() }
+func (c currentContext) Err() error                  { return c.r.req.Context().Err() }
+func (c currentContext) Value(key any) any           { return c.r.req.Context().Value(key) }
+
 // end releases the request's timer.
 func (r *request) end() {
 	if r.cancel != nil {

@@ -60,7 +60,7 @@ func exportSite(c *call, r state.Reader, at scope) (any, error) {
 
 // showSiteComparison compares a site without trying its writes, so it also serves callers who may not apply the site.
 func showSiteComparison(c *call, view *state.View, at scope, doc model.SiteRequest) (any, error) {
-	view, release := view.WithAdmission(c.admit).Until(c.req.Context())
+	view, release := view.WithAdmission(c.admit).Until(currentContext{&c.request})
 	defer release()
 	defer c.releaseCPUSlot()
 
