@@ -302,3 +302,29 @@ func TestLaterWavesGetThePackagesOfThePlan(t *testing.T) {
 	s.Must(err)
 	s.ExpectJSON(judge.PlanFix(s.IDs["h00"], filter, planned).Upgrade, `["libtls","tls"]`)
 }
+
+func TestAbandonedCountOfHostsIsNotTakenForABug(t *testing.T) {
+	w := coretest.New(t) // its guard fails the test if it recovers from a panic
+	w.Enroll("a", "a")
+	w.Enroll("b", "b")
+
+	ctx, leave := context.WithCancel(t.Context())
+	defer leave()
+
+	w.DB.Store().OnRead(func(table, _ string, _ int) {
+		if table == (*model.Agent)(nil).Table() {
+			leave()
+		}
+	})
+
+	view, release := w.DB.Local().Until(ctx)
+	defer release()
+
+	err := state.DryRun(view, "").Try(func(tx *state.Tx) error {
+		advisory.HostsByRelease(tx)
+		return nil
+	})
+	if !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want the request's error", err)
+	}
+}

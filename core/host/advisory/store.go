@@ -76,9 +76,13 @@ func HostsByRelease(r state.Reader) map[vuln.Release]int {
 		counts[vuln.Release(row.Release)] = 0
 	}
 
-	for _, agent := range state.List[model.Agent](r, model.AllAgents) {
-		state.Committed(r).Guard().Visit("find release", agent.HostID, func() {
-			facts := inventory.FactsOf(r, agent.HostID)
+	// The guard would take the end of a request for a bug, and then hide the host from the leader too. So only the
+	// reads of the agents end with the request.
+	detached := state.Committed(r).Detached()
+	for _, id := range state.Keys[model.Agent](r, model.AllAgents) {
+		agent, _ := state.Get[model.Agent](r, id)
+		detached.Guard().Visit("find release", agent.HostID, func() {
+			facts := inventory.FactsOf(detached, agent.HostID)
 			if release, ok := vuln.ReleaseOf(facts["os"], facts["osVersion"]); ok {
 				counts[release]++
 			}
