@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/enrollment"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/state"
@@ -96,7 +98,7 @@ func (s *site) expectWithinMemory(method, path, body string, status int, want st
 	s.t.Logf("%s %s: %d MB, %s, at most %s between reads",
 		method, path, peak, time.Since(start).Round(time.Millisecond), pause.Round(time.Millisecond))
 	if peak > 256 || response.Code != status || !strings.Contains(response.Body.String(), want) {
-		s.t.Fatalf("%d MB for %d %.200s, want at most 256 MB for %d with %q",
+		s.t.Errorf("%d MB for %d %.200s, want at most 256 MB for %d with %q",
 			peak, response.Code, response.Body, status, want)
 	}
 }
@@ -430,6 +432,119 @@ func TestLargestRequestsStayWithinTheMemoryLimit(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) { try(newSite(t).seed()) })
+	}
+}
+
+func TestPlanningWithPastVersionsStaysWithinTheMemoryLimit(t *testing.T) {
+	testenv.RequireLong(t)
+	const versions = 16
+	for name, try := range map[string]func(w *waveSite){
+		"canceling joined revisions": func(w *waveSite) {
+			rollout := w.editLargeApplication(versions, "?batch=1")
+			w.expectWithinMemory("PUT", rollout+"/_cancel", "", 200, "")
+			w.expectWithinMemory("PUT", rollout+"/_revert", "", 200, "")
+		},
+		"reverting joined revisions": func(w *waveSite) {
+			rollout := w.editLargeApplication(versions, "?batch=1")
+			w.settleWithinMemory()
+			w.expectWithinMemory("PUT", rollout+"/_revert", "", 200, "")
+		},
+		"canceling joined promotions": func(w *waveSite) {
+			w.expectWithinMemory("PUT", w.promoteLargeApplication(versions)+"/_cancel", "", 200, "")
+		},
+		"reverting joined promotions": func(w *waveSite) {
+			rollout := w.promoteLargeApplication(versions)
+			w.expect(rollout, "succeeded", hostCounts{Succeeded: 1})
+			w.expectWithinMemory("PUT", rollout+"/_revert", "", 200, "")
+		},
+		"a version for each host": func(w *waveSite) {
+			packageVersion := func(i int) string { return fmt.Sprintf(`{"packages": [{"name": "p", "version": "%d"}]}`, i) }
+			baselines := map[string]bool{}
+			for i, host := range w.Names {
+				w.write("POST", waveEnv+"/hosts/"+host+"/applications/", `{"application": "a"}`)
+				w.Finish(w.IDs[host])
+				w.write("PUT", largeApplication, packageVersion(i))
+				for _, change := range w.Open(w.IDs[host]) {
+					baselines[change.From] = true
+				}
+			}
+
+			if len(baselines) != versions {
+				w.t.Errorf("the hosts have %d versions, want %d", len(baselines), versions)
+			}
+
+			w.expectWithinMemory("PUT", largeApplication+"?dry_run=true", packageVersion(100), 200, "")
+			w.expectWithinMemory("PUT", largeApplication, packageVersion(100), 200, "")
+			w.expectWithinMemory("PUT", largeApplication+"?batch=16", packageVersion(101), 200, "")
+			w.settleWithinMemory()
+		},
+		"history of a command that runs once": func(w *waveSite) {
+			w.editLargeApplication(versions, "")
+			last := w.revise("PUT", largeApplication, commandVersion(100))
+			w.Settle()
+
+			// The revert leads to a command that the host has skipped, so its order needs a search of the history.
+			w.revise("POST", last+"/_revert", "")
+			w.settleWithinMemory()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWaveSite(t, versions)
+
+			// The tree takes memory in each version, but its tasks would only slow the test down.
+			w.write("POST", siteApply, strings.Replace(siteWithLongPaths(), `"/t"`, `"/t", "when": false`, 1))
+			try(w)
+		})
+	}
+}
+
+const largeApplication = inAcme + "/applications/a"
+
+func commandVersion(number int) string {
+	return fmt.Sprintf(`{"resources": [{"collection": "commands", "name": "migrate",
+		"attributes": {"run": "migrate %d", "once": true}}]}`, number)
+}
+
+// editLargeApplication installs the application, edits it n times, and returns the path of the last rollout.
+func (w *waveSite) editLargeApplication(n int, query string) (rollout string) {
+	w.write("POST", waveEnv+"/hosts/h00/applications/", `{"application": "a"}`)
+	for i := range n {
+		rollout = w.write("PUT", largeApplication+query, commandVersion(i))
+	}
+
+	return rollout
+}
+
+// promoteLargeApplication promotes n versions of the application, and returns the path of the rollout that has them.
+func (w *waveSite) promoteLargeApplication(n int) (rollout string) {
+	w.addTrack(0)
+	w.Env = fetch[struct{ UUID string }](w.site, "", inAcme+"/environments/T0").UUID
+	w.Token("track", 0, time.Time{})
+	w.Do(func(tx *state.Tx) error {
+		agent, err := enrollment.Enroll(tx, coretest.Enrollment("track", "h", "h"))
+		if err == nil {
+			w.IDs["h"] = agent.HostID
+		}
+
+		return err
+	})
+
+	w.Names = append(w.Names, "h")
+	w.write("POST", inAcme+"/environments/T0/hosts/h/applications/", `{"application": "a"}`)
+	for i := range n {
+		w.write("PUT", largeApplication, commandVersion(i))
+		rollout = w.write("POST", inAcme+"/environments/T0/_promote?batch=1", "")
+	}
+
+	return rollout
+}
+
+func (w *waveSite) settleWithinMemory() {
+	w.t.Helper()
+	peak := peakMegabytes(w.Settle)
+	w.t.Logf("the leader: %d MB", peak)
+	if peak > 256 {
+		w.t.Errorf("the leader takes %d MB, want at most 256 MB", peak)
 	}
 }
 

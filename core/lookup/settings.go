@@ -3,6 +3,7 @@ package lookup
 import (
 	"encoding/json"
 	"slices"
+	"weak"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -345,8 +346,9 @@ func hostSettings(r state.Reader, h *model.HostRow, show Show) model.HostSetting
 
 // secretParametersOf is like SecretParameters for one object. It parses the schemas once for each transaction.
 func secretParametersOf(r state.Reader, k model.TemplatedRow) map[string]*model.Secrecy {
-	type key struct{ row model.TemplatedRow }
-	return state.Cached(r, key{k}, func() map[string]*model.Secrecy { return DeclaredSecrets(r, k) })
+	// The key is weak, because a transaction may go through many versions of a large application.
+	type key weak.Pointer[model.Object]
+	return state.Cached(r, key(weak.Make(k.Base())), func() map[string]*model.Secrecy { return DeclaredSecrets(r, k) })
 }
 
 // ParseSecrecy is like model.ParseSecrecy, but parses a large schema only once on each node. Resolving any setting asks

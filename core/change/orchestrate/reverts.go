@@ -182,7 +182,7 @@ func revertRevision(tx *state.Tx, row *model.RevisionRow) error {
 		return nil
 	}
 
-	diff := revision.LoadDiff(tx, row.OrgID, row.Before, row.After)
+	diff := revision.PeekDiff(tx, row)
 	if row.EditsTrack() {
 		delivery.EditTrack(tx, row.Track, model.RevisionRevert, diff)
 	}

@@ -181,7 +181,8 @@ func (t *Transition) step(to TargetEntry) step {
 }
 
 func (s step) isEdited() bool {
-	return s.old.App != s.current.App && state.Cached(s.View, [2]*model.ApplicationRow{s.old.app, s.current.app},
+	type key struct{ old, current string }
+	return s.old.App != s.current.App && state.Cached(s.View, key{s.old.App, s.current.App},
 		func() bool { return !revision.IsSame(s.View, s.old.app, s.current.app) })
 }
 

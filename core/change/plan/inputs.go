@@ -22,8 +22,8 @@ func InputsDigest(r revision.View, host *model.HostRow, task *model.Task) string
 		return ""
 	}
 
-	type key struct{ app *model.ApplicationRow }
-	text := state.Cached(r, key{app}, func() []byte {
+	type key versionKey
+	text := state.Cached(r, key(versionKeyOf(app)), func() []byte {
 		// Omit the fields that do not affect rendering.
 		doc := app.Document
 		doc.UUID = ""

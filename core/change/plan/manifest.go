@@ -55,8 +55,8 @@ type encodedApplication struct {
 
 // encodeApplication encodes the version of an application that r has, once for each transaction.
 func encodeApplication(r state.Reader, app *model.ApplicationRow) *encodedApplication {
-	type key indexKey
-	return state.Cached(r, key{app, app.Version}, func() *encodedApplication {
+	type key versionKey
+	return state.Cached(r, key(versionKeyOf(app)), func() *encodedApplication {
 		rows := &state.RowSet{}
 		rows.Capture(r, state.NameOf(app))
 		content := rows.Encode()
@@ -94,8 +94,7 @@ func loadRecording(r state.Reader, host *model.HostRow, appID, digest string) *r
 		return rec
 	}
 
-	rows := state.MustRowSet(r, host.OrgID, rec.App)
-	rec.app = rows.Row(r, rows.Names()[0]).(*model.ApplicationRow)
+	rec.app = recordedApplication(r, host.OrgID, rec.App)
 	return rec
 }
 

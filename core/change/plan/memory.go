@@ -3,6 +3,7 @@ package plan
 import (
 	"weak"
 
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/jsonsize"
@@ -39,6 +40,30 @@ func ApplicationMemory(r state.Reader, app *model.ApplicationRow) int {
 	size += documentMemory(model.ToJSON(doc))
 	state.NodeCache(r).Put(key(weak.Make(app)), size, 0)
 	return size
+}
+
+// versionKey identifies a version of an application in a transaction's cache, without keeping it in memory. A
+// transaction may plan with another version for each host or revision.
+type versionKey struct {
+	app     weak.Pointer[model.ApplicationRow]
+	version int
+}
+
+func versionKeyOf(app *model.ApplicationRow) versionKey {
+	return versionKey{weak.Make(app), app.Version}
+}
+
+// recordedApplication returns the version of an application that storeApplication has stored under a digest.
+func recordedApplication(r state.Reader, orgID, digest string) *model.ApplicationRow {
+	type key struct{ orgID, digest string }
+	if app, ok := state.TxCache(r).Get(key{orgID, digest}).(*model.ApplicationRow); ok {
+		return app
+	}
+
+	rows := revision.PeekRows(r, orgID, digest)
+	app := rows.Row(r, rows.Names()[0]).(*model.ApplicationRow)
+	state.TxCache(r).Put(key{orgID, digest}, app, ApplicationMemory(r, app))
+	return app
 }
 
 func documentMemory(document []byte) int {

@@ -79,8 +79,8 @@ func isBeyondBudget(cost freemarker.Cost) bool {
 
 // usageOf returns the usage of an application that is not expanded. It is cached for each version of the row.
 func usageOf(r state.Reader, app *model.ApplicationRow) *usage {
-	type usageKey indexKey
-	return state.Cached(r, usageKey{app, app.Version}, func() *usage {
+	type usageKey versionKey
+	return state.Cached(r, usageKey(versionKeyOf(app)), func() *usage {
 		u := documentUsage(r, app)
 		for _, f := range model.TemplatesOf(app) {
 			if isBeyondBudget(u.cost) { // assume the worst instead of parsing the rest

@@ -155,7 +155,7 @@ func linkFromOtherTrack(r state.Reader, u *model.UnreleasedRow) (Place, bool) {
 // Rewind returns the head of a track to the rows from before a diff. The rows for which isDirect returns true were
 // written to the latest state too, and are restored there, unless they have been edited since.
 func (rs Restorer) Rewind(tx *state.Tx, track model.TrackID, diff Diff, isDirect func(state.RowName) bool) error {
-	held := withoutRedundant(tx, tx, diff.OrgID, track, heldRows(tx, track))
+	held := withoutRedundant(tx, tx, diff.OrgID, track, privateCopy(tx, heldRows(tx, track)))
 	direct := diff.Only(tx, func(name state.RowName) bool {
 		installed, isInstallation := diff.Before.Row(tx, name).(*model.InstallationRow)
 		hasApplication := !isInstallation || exists(tx, tableApplication, installed.AppID)
@@ -182,8 +182,8 @@ func (rs Restorer) RevertInTrack(tx *state.Tx, row *model.RevisionRow) error {
 		return model.Errorf(model.Conflict, "its environment no longer has promoteFrom: make the opposite change instead")
 	}
 
-	diff := LoadDiff(tx, row.OrgID, row.Before, row.After).For(tx, row.Track)
-	head := Head(tx, row.Track)
+	diff := PeekDiff(tx, row).For(tx, row.Track)
+	head := state.Overlay(tx, rowInView, privateCopy(tx, heldRows(tx, row.Track)))
 	_, after := diff.States(head)
 	if edited := DiffOf(after, head, row.OrgID, diff.Names()); !edited.IsEmpty() {
 		return model.Errorf(model.Conflict, "%s was changed again in %s: revert the later revisions first, "+
@@ -209,7 +209,7 @@ func (rs Restorer) cancelInTrack(tx *state.Tx, u *model.UnreleasedRow) error {
 		}
 
 		// The rows of a new machine were not held, and stay.
-		diff := LoadDiff(tx, u.OrgID, row.Before, row.After).Only(tx, state.MustRowSet(tx, u.OrgID, u.Before).Has)
+		diff := PeekDiff(tx, row).Only(tx, state.MustRowSet(tx, u.OrgID, u.Before).Has)
 		direct, err := rebaseLater(tx, row, diff.Only(tx, directRowsOf(row)))
 		if err != nil {
 			return err

@@ -62,12 +62,22 @@ func LoadDiff(r state.Reader, orgID, before, after string) Diff {
 // PeekDiff returns the diff of a revision, for a loop over many revisions. With LoadDiff, a transaction would keep the
 // applications of all of them in memory.
 func PeekDiff(r state.Reader, row *model.RevisionRow) Diff {
-	committed := state.Committed(r)
-	if state.HasContent(committed, row.OrgID, row.Before) && state.HasContent(committed, row.OrgID, row.After) {
+	return Diff{OrgID: row.OrgID, Before: PeekRows(r, row.OrgID, row.Before), After: PeekRows(r, row.OrgID, row.After)}
+}
+
+// PeekRows is like state.MustRowSet, but a transaction doesn't keep the rows that are read from the result.
+func PeekRows(r state.Reader, orgID, digest string) *state.RowSet {
+	if committed := state.Committed(r); state.HasContent(committed, orgID, digest) {
 		r = committed
 	}
 
-	return LoadDiff(r, row.OrgID, row.Before, row.After)
+	return privateCopy(r, state.MustRowSet(r, orgID, digest))
+}
+
+// privateCopy returns a copy of a stored set. A set keeps every row that is read from it, and a stored set is shared
+// until the last transaction that has loaded it ends.
+func privateCopy(r state.Reader, rows *state.RowSet) *state.RowSet {
+	return subset(r, rows, func(state.RowName) bool { return true })
 }
 
 // Names returns the sorted names of the versioned rows.

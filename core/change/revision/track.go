@@ -181,7 +181,7 @@ func namesIn(r state.Reader, orgID string, tracks ...model.TrackID) []state.RowN
 func SetRows(tx *state.Tx, track model.TrackID, diff Diff) error {
 	rows := &state.RowSet{}
 	rows.Merge(diff.After)
-	rows.Merge(heldRows(tx, track))
+	rows.Merge(privateCopy(tx, heldRows(tx, track)))
 	return storeHeld(tx, track, withoutRedundant(tx, tx, diff.OrgID, track, rows))
 }
 

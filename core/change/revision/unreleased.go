@@ -242,7 +242,7 @@ func Cancel(tx *state.Tx, u *model.UnreleasedRow, restorer Restorer) (err error)
 // were never held, so Cancel does not know them. It skips the rows that were edited again. The caller must plan the
 // hosts, because their views move.
 func CancelUnheld(tx *state.Tx, row *model.RevisionRow, hasMachine func(hostID string) bool, restorer Restorer) error {
-	diff := LoadDiff(tx, row.OrgID, row.Before, row.After)
+	diff := PeekDiff(tx, row)
 	unreleased := ListUnreleased(tx, row.OrgID)
 	return restorer.restore(tx, diff.Only(tx, func(name state.RowName) bool {
 		hostID := diff.HostOf(tx, name)

@@ -100,7 +100,7 @@ func pastRows(r state.Reader, row *model.RevisionRow, track model.TrackID) *stat
 		return &state.RowSet{}
 	}
 
-	return subset(r, state.MustRowSet(r, row.OrgID, row.Before), func(name state.RowName) bool {
+	return subset(r, PeekRows(r, row.OrgID, row.Before), func(name state.RowName) bool {
 		return name.Table == tableSetting || name.Table == tableApplication
 	})
 }
