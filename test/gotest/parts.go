@@ -269,7 +269,9 @@ func fullParts() []part {
 			summary: "floods, thousands of hosts and hostile clients, and the tests of the benchmarks",
 			setup:   []string{setupLab},
 			tests: []selector{
-				load("./..."), untagged("./test/bench/..."), untagged("./api", "TestLargestRequestsStayWithinTheMemoryLimit"),
+				load("./..."),
+				untagged("./test/bench/..."),
+				untagged("./api", "TestLargestRequestsStayWithinTheMemoryLimit", "TestPlanningWithPastVersions*"),
 			},
 		},
 		{
