@@ -227,6 +227,9 @@ type RolloutHostRow struct {
 	Unreleased bool `json:"unreleased,omitempty"`
 	// Failing says whether the host was failing unreleased revisions before its turn.
 	Failing Failing `json:"failing,omitempty"`
+	// StartedFrom is the digest of the host's baseline before its first attempt in a wave. It is "" if that is unknown,
+	// or no longer needed because the host has succeeded.
+	StartedFrom string `json:"startedFrom,omitempty"`
 	// FailedWith has the digests of the targets (plan.Target) with which the host has failed, even if it passed later.
 	FailedWith []string `json:"failedWith,omitempty"`
 	// PassedWith is the digest of the target with which the host has succeeded after a failure, or "".

@@ -138,6 +138,94 @@ func TestOneHostGoesAloneIfTheFailedHostMayHaveBeenSpared(t *testing.T) {
 	}
 }
 
+func TestHostThatAConditionHasSparedDoesNotVouchForOthers(t *testing.T) {
+	const condition = "_host.name != 'p1' && _host.name != 'p2'"
+	for name, edit := range map[string]request{
+		"template": setTemplate("web", "T1 <#if "+condition+">${v}<#else>v1</#if> ${w}"),
+		"when":     {"PUT", org + "/applications/web/files/conf", object{"when": "${" + condition + "}"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			id := s.do(apply(set(org, "v", bad), setTemplate("web", "T2 ${v}")).with("canary=p1"))
+			s.do(apply(edit))
+			s.expectLastWaves(id, "p1", "p2", "p3")
+			s.expectUntouched(s.s1)
+		})
+	}
+}
+
+// addCache adds an application that reads v, for the hosts of the tier cache, and moves machines to that tier.
+func (s *shop) addCache(machines ...*machine) {
+	s.do(site(createApplication(application("cache")), setTemplate("cache", "C1 ${v}"),
+		createRole("cache", "label.tier:cache", "cache")))
+	for _, m := range machines {
+		s.do(site(setTier(m, "cache")))
+	}
+
+	s.forget()
+}
+
+func TestWhatTheFailedHostAlreadyHadDoesNotBarACorrection(t *testing.T) {
+	for name, leave := range map[string]func(*shop) []request{
+		"loses the application": func(s *shop) []request { return []request{setTier(s.p1, "none")} },
+		"swaps applications":    func(s *shop) []request { return []request{setTier(s.p1, "cache")} },
+		"is deleted": func(s *shop) []request {
+			s.decommission(s.p1)
+			return nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			s.addCache(s.p2, s.p3)
+			s.do(apply(set(prod, "v", bad)).with("canary=p1"))
+			id := s.do(apply(append(leave(s), set(prod, "v", "v2"), setTier(s.p3, "web"))...))
+			s.expectState(id, model.RolloutSucceeded)
+			s.expectFile("web", "T1 v2 w1", s.p3)
+		})
+	}
+}
+
+func TestFailedSettingReachesOnlyOneHostThroughAnotherApplication(t *testing.T) {
+	s := newShop(t)
+	s.addCache(s.p2, s.p3)
+	id := s.do(apply(set(prod, "v", bad), set(prod, "w", "w2")).with("canary=p1"))
+	s.do(apply(setTier(s.p1, "none"), set(prod, "w", "w3")))
+	s.expectUntouched(s.p3)
+	s.expectStopped(id, "the canary failed")
+}
+
+func TestApplyingTheOldValuesEndsAStoppedRollout(t *testing.T) {
+	for name, spare := range map[string]func(*shop){
+		"failing":      func(*shop) {},
+		"host setting": func(s *shop) { s.do(apply(set(s.p1.path(), "v", "v1"))) },
+		"lost role":    func(s *shop) { s.do(apply(setTier(s.p1, "none"))) },
+		"moved":        func(s *shop) { s.do(moveHost(s.p1, "Staging")) },
+		"deleted":      func(s *shop) { s.decommission(s.p1) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			afterBadRelease(t, func(s *shop, _ string, _ ...request) {
+				spare(s)
+				s.do(apply(set(prod, "v", "v1"), set(prod, "w", "w1")))
+				s.expectNever(bad, s.p2, s.p3)
+				if open := list[model.Rollout](s.cluster, org+"/rollouts/?state=open"); len(open) > 0 {
+					s.t.Fatalf("these rollouts are still open: %+v", open)
+				}
+			})
+		})
+	}
+}
+
+func TestApplyingTheOldValuesReturnsAnApplicationThatFailedElsewhere(t *testing.T) {
+	s := newShop(t)
+	s.do(site(setTier(s.p1, "none")))
+	s.p1.brokenCommand = "install-web"
+	s.do(apply(setTier(s.s1, "none"), setTier(s.p1, "web")).with("canary=s1"))
+	s.expectFile("web", "", s.s1)
+
+	s.expectState(s.do(apply(setTier(s.s1, "web"), setTier(s.p1, "none"))), model.RolloutSucceeded)
+	s.expectFile("web", "T1 v1 w1", s.s1)
+}
+
 func TestCorrectionThatTheFailedHostHasTriedContinuesInFullWaves(t *testing.T) {
 	for name, edit := range map[string]request{
 		"setting":  set(prod, "v", "v2"),

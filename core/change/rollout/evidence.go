@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -37,20 +38,50 @@ type evidence struct {
 	failures  []failure
 	hasFailed map[string]bool     // by host ID
 	witnesses map[string]*witness // by host ID
+	isUndone  bool                // the rollout's revisions cancel each other out, so it only restores the released state
 }
 
 // failure is an attempt that a host has failed, or has never answered.
 type failure struct {
-	row    *model.RolloutHostRow
-	values plan.HostValues
+	row     *model.RolloutHostRow
+	values  plan.HostValues
+	before  plan.HostValues // what the host had before its first failure, or nil if that is unknown
+	applied resourceSet
 	// suspects has the IDs of the applications that the host has not passed with the same values since.
 	suspects []string
 }
 
 // witness is a host whose last turn has succeeded.
 type witness struct {
-	row    *model.RolloutHostRow
-	values func() plan.HostValues // what it has passed, or nil if that is unknown
+	row     *model.RolloutHostRow
+	values  func() plan.HostValues // what it has passed, or nil if that is unknown
+	applied func() resourceSet
+}
+
+// prospect is what a turn would do to a host.
+type prospect struct {
+	// from is nil for an action that edits nothing, such as a restart. It can put any of the host's values into effect.
+	from, to plan.HostValues
+	applied  resourceSet
+}
+
+// declaredResource identifies a resource of an application on any host.
+type declaredResource struct{ appID, resourceType, name string }
+
+type resourceSet map[declaredResource]bool
+
+// appliedBy returns the resources that some changes were planned to apply.
+func appliedBy(r state.Reader, changes []*model.Change) resourceSet {
+	applied := resourceSet{}
+	for _, change := range changes {
+		for _, task := range lookup.WithTasks(r, change).Tasks {
+			if task.KeepsResource() {
+				applied[declaredResource{task.AppID, task.Origin.Type, task.Origin.Name}] = true
+			}
+		}
+	}
+
+	return applied
 }
 
 // evidence collects the failures that a rollout has yet to answer for. It omits the ones that a user has accepted, and
@@ -74,11 +105,27 @@ func (s status) evidence(r state.Reader) *evidence {
 		e.addWitnesses(ro.rows)
 	}
 
+	startedFrom := map[string]string{}
 	for _, row := range failed {
-		e.addFailures(row)
+		if !e.hasFailed[row.HostID] {
+			startedFrom[row.HostID] = row.StartedFrom
+		}
+
+		e.addFailures(row, plan.LoadValues(r, s.OrgID, startedFrom[row.HostID]))
+	}
+
+	if u, ok := state.Get[model.UnreleasedRow](r, s.Key()); ok {
+		e.isUndone = changesNothing(r, u)
 	}
 
 	return e
+}
+
+// changesNothing reports whether unreleased revisions together leave every row as it is released.
+func changesNothing(r state.Reader, u *model.UnreleasedRow) bool {
+	diff := revision.LoadDiff(r, u.OrgID, u.Before, u.After)
+	before, after := diff.States(r)
+	return revision.DiffOf(before, after, u.OrgID, diff.Names()).IsEmpty()
 }
 
 // lineage returns the rollouts whose failures s inherits, the oldest first, and then s.
@@ -99,7 +146,8 @@ func (e *evidence) addWitnesses(rows []*model.RolloutHostRow) {
 		switch {
 		case row.State == model.RolloutSucceeded || row.PassedWith != "":
 			values := sync.OnceValue(func() plan.HostValues { return passedValues(e.r, row) })
-			e.witnesses[row.HostID] = &witness{row: row, values: values}
+			applied := sync.OnceValue(func() resourceSet { return appliedBy(e.r, agents.ChangesOf(e.r, row)) })
+			e.witnesses[row.HostID] = &witness{row: row, values: values, applied: applied}
 		case row.Wave > 0:
 			delete(e.witnesses, row.HostID)
 		}
@@ -125,7 +173,7 @@ func passedValues(r state.Reader, row *model.RolloutHostRow) plan.HostValues {
 }
 
 // addFailures adds the failed attempts of a host, unless it has since passed the very same values.
-func (e *evidence) addFailures(row *model.RolloutHostRow) {
+func (e *evidence) addFailures(row *model.RolloutHostRow, before plan.HostValues) {
 	e.hasFailed[row.HostID] = true
 	if len(row.FailedWith) == 0 {
 		e.failures = append(e.failures, failure{row: row})
@@ -136,10 +184,12 @@ func (e *evidence) addFailures(row *model.RolloutHostRow) {
 		passed = w.values()
 	}
 
+	applied := appliedBy(e.r, agents.ChangesOf(e.r, row))
 	for _, digest := range row.FailedWith {
 		values := plan.LoadValues(e.r, row.OrgID, digest)
 		if suspects := differingApplications(values, passed); len(suspects) > 0 || passed == nil {
-			e.failures = append(e.failures, failure{row: row, values: values, suspects: suspects})
+			failed := failure{row: row, values: values, before: before, applied: applied, suspects: suspects}
+			e.failures = append(e.failures, failed)
 		}
 	}
 }
@@ -160,14 +210,14 @@ func (e *evidence) verdictOn(row *model.RolloutHostRow) verdict {
 		return vouched
 	}
 
-	from, to, err := e.s.foresee(e.r, row.HostID)
+	next, err := e.s.foresee(e.r, row.HostID)
 	if err != nil { // the turn itself reports it
 		return unproven
 	}
 
 	result := vouched
 	for _, f := range e.failures {
-		result = max(result, e.judge(f, from, to))
+		result = max(result, e.judge(f, next))
 	}
 
 	// A host may always try again what it has failed itself, for example on a new machine.
@@ -178,36 +228,67 @@ func (e *evidence) verdictOn(row *model.RolloutHostRow) verdict {
 	return result
 }
 
-// judge returns what one failure means for a host whose turn leads from some values to others.
-func (e *evidence) judge(f failure, from, to plan.HostValues) verdict {
-	isConcerned := slices.ContainsFunc(differingApplications(from, to), func(appID string) bool {
-		_, isShared := f.values[appID]
-		return isShared || slices.Contains(f.suspects, appID)
-	})
-	lacksWitness := func(appID string) bool { return !e.isVouchedFor(appID, to[appID]) }
+// judge returns what one failure means for a host's turn.
+func (e *evidence) judge(f failure, next prospect) verdict {
+	lacksWitness := func(appID string) bool { return !e.isVouchedFor(f, next, appID) }
 	hasPassedSince := func(w *witness) bool { return !w.row.Ended.Before(f.row.Ended) }
 
 	switch {
-	case e.repeats(f, from, to):
+	case e.repeats(f, next.from, next.to):
 		return barred
-	case isConcerned && slices.ContainsFunc(f.suspects, lacksWitness), !e.hasWitness(hasPassedSince):
+	case slices.ContainsFunc(f.doubtsAbout(next), lacksWitness), !e.hasWitness(hasPassedSince):
 		return unproven
 	}
 
 	return vouched
 }
 
+// doubtsAbout returns the IDs of the applications for which a turn needs a witness: the suspects if it changes an
+// application of the failed host, and any application to which it brings the value of a failed setting.
+func (f failure) doubtsAbout(next prospect) (appIDs []string) {
+	for _, appID := range differingApplications(next.from, next.to) {
+		if _, isShared := f.values[appID]; isShared || slices.Contains(f.suspects, appID) {
+			appIDs = model.Union(appIDs, f.suspects)
+		}
+
+		if slices.ContainsFunc(newSettings(next.from[appID], next.to[appID]), f.hasFailedSetting) {
+			appIDs = model.Union(appIDs, []string{appID})
+		}
+	}
+
+	return appIDs
+}
+
+// hasFailedSetting reports whether a value was new in a suspect. It ignores keys, since settings can refer to others.
+func (f failure) hasFailedSetting(value plan.Value) bool {
+	return slices.ContainsFunc(f.suspects, func(appID string) bool {
+		return slices.ContainsFunc(newSettings(f.before[appID], f.values[appID]), value.Equal)
+	})
+}
+
+// newSettings returns the values of the settings in to that are different or missing in from.
+func newSettings(from, to plan.Values) (values []plan.Value) {
+	for key, value := range to.Settings {
+		if !from.Settings[key].Equal(value) {
+			values = append(values, value)
+		}
+	}
+
+	return values
+}
+
 // repeats reports whether a turn brings a host a part of a failure that no host has passed. Silence doesn't show that a
-// value is wrong, so it bars nothing.
+// value is wrong, so it bars nothing. Neither does a part that the failed host already had.
 func (e *evidence) repeats(f failure, from, to plan.HostValues) bool {
-	if f.row.Lost {
+	if f.row.Lost || e.isUndone {
 		return false
 	}
 
 	for _, appID := range f.suspects {
 		for _, isIn := range partsOf(f.values[appID]) {
 			hasPassed := func(w *witness) bool { return e.knows(w, appID) && isIn(w.values()[appID]) }
-			if isIn(to[appID]) && !isIn(from[appID]) && !e.hasWitness(hasPassed) {
+			isOld := isIn(from[appID]) || (from != nil && f.before != nil && isIn(f.before[appID]))
+			if isIn(to[appID]) && !isOld && !e.hasWitness(hasPassed) {
 				return true
 			}
 		}
@@ -238,15 +319,29 @@ func (e *evidence) knows(w *witness, appID string) bool {
 
 // isVouchedFor reports whether a host has passed an application's values. Hosts normally differ in their names, facts
 // and own settings. For a host that has failed, any such difference may be the exception that has spared it.
-func (e *evidence) isVouchedFor(appID string, values plan.Values) bool {
+func (e *evidence) isVouchedFor(f failure, next prospect, appID string) bool {
+	values := next.to[appID]
 	return e.hasWitness(func(w *witness) bool {
 		if w.values() == nil {
 			return false
 		}
 
 		passed := w.values()[appID]
-		return passed.Equal(values) || (!e.hasFailed[w.row.HostID] && passed.Resembles(values))
+		return passed.Equal(values) ||
+			(!e.hasFailed[w.row.HostID] && passed.Resembles(values) && !w.wasSpared(f, next, appID))
 	})
+}
+
+// wasSpared reports whether the witness's turn left out a resource of an application that both a failed turn and the
+// next one apply. A condition on its name or facts can have that effect.
+func (w *witness) wasSpared(f failure, next prospect, appID string) bool {
+	for resource := range next.applied {
+		if resource.appID == appID && f.applied[resource] && !w.applied()[resource] {
+			return true
+		}
+	}
+
+	return false
 }
 
 func (e *evidence) hasWitness(matches func(*witness) bool) bool {
@@ -307,11 +402,10 @@ func (e *evidence) barsNewHosts(f failure) bool {
 	return err != nil || e.repeats(f, from, to)
 }
 
-// foresee returns the values of a host before and after its turn, which it takes in a dry run. An action that edits
-// nothing, such as a restart, can put any of the host's values into effect, so from is then nil.
-func (s status) foresee(r state.Reader, hostID string) (from, to plan.HostValues, err error) {
+// foresee takes a host's turn in a dry run.
+func (s status) foresee(r state.Reader, hostID string) (next prospect, err error) {
 	if s.Action == nil || s.action.reversible || s.Reverts {
-		from = plan.LoadValues(r, s.OrgID, agents.Baseline(r, hostID))
+		next.from = plan.LoadValues(r, s.OrgID, agents.Baseline(r, hostID))
 	}
 
 	err = state.DryRun(state.Committed(r), s.Actor).Try(func(tx *state.Tx) error {
@@ -320,10 +414,11 @@ func (s status) foresee(r state.Reader, hostID string) (from, to plan.HostValues
 		}
 
 		target, _ := plan.TargetOf(tx, hostID)
-		to = target.Values(tx, s.OrgID)
+		next.to = target.Values(tx, s.OrgID)
+		next.applied = appliedBy(tx, state.List[model.Change](tx, model.OpenChangesOf(hostID)))
 		return nil
 	})
-	return from, to, err
+	return next, err
 }
 
 // moveTarget changes a host's target in a dry run as its turn would.

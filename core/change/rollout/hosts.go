@@ -246,6 +246,7 @@ func (w World) act(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow
 // releaseHeldChanges releases the held changes of a running host, so that they can be sent to its agent, and stores
 // row.
 func releaseHeldChanges(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, held []*model.Change) error {
+	agents.RecordStart(tx.Untracked(), ro, row)
 	// Enlist lists the changes of this attempt again.
 	row.Changes = nil
 	if err := state.Put(tx, row); err != nil {

@@ -71,15 +71,16 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		change.Once = nil
 	}
 
+	// This goes first, because it records the host's baseline, which moves when the change is sent.
+	if err := StartInOtherRollouts(tx, change); err != nil {
+		return nil, false, err
+	}
+
 	change.Observed = isObserved
 	change.Order = id
 	change.Started = tx.Now()
 	change.Freeze()
 	if err := state.Put(tx, change); err != nil {
-		return nil, false, err
-	}
-
-	if err := StartInOtherRollouts(tx, change); err != nil {
 		return nil, false, err
 	}
 

@@ -181,6 +181,7 @@ func StartInOtherRollouts(tx *state.Tx, c *model.Change) error {
 		row.State = model.RolloutRunning
 		row.Started = tx.Now()
 		row.Wave = max(ro.Wave, 1)
+		RecordStart(tx.Untracked(), ro, row)
 		if err := state.Put(tx, row); err != nil {
 			return err
 		}
@@ -334,6 +335,14 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 // maxFailedTargets limits RolloutHostRow.FailedWith.
 const maxFailedTargets = 8
 
+// RecordStart notes in the row of a host whose turn is starting which target it had before. Call it before the host's
+// change is sent.
+func RecordStart(r state.Reader, ro *model.RolloutRow, row *model.RolloutHostRow) {
+	if ro.InWaves() && row.StartedFrom == "" && len(row.FailedWith) == 0 {
+		row.StartedFrom = Baseline(r, row.HostID)
+	}
+}
+
 // recordTried notes in the row of a host whose turn has ended with which target it has failed, or has passed after a
 // failure. An ordinary success records nothing, because the row would keep the host's old manifests for months.
 func recordTried(r state.Reader, row *model.RolloutHostRow) {
@@ -348,6 +357,16 @@ func recordTried(r state.Reader, row *model.RolloutHostRow) {
 			row.FailedWith = model.Union(row.FailedWith, []string{target})
 		}
 	}
+
+	// A host can still fail after its success. If it went alone and first, no other host shows which values are harmless.
+	if row.StartedFrom != "" && len(row.FailedWith) == 0 && !isOnlyHostSoFar(r, row) {
+		row.StartedFrom = ""
+	}
+}
+
+func isOnlyHostSoFar(r state.Reader, row *model.RolloutHostRow) bool {
+	ro, ok := state.Get[model.RolloutRow](r, row.Rollout)
+	return ok && ro.Wave == 1 && ro.WaveSize == 1
 }
 
 // Baseline returns the digest of the target that a host was last sent, or "" if it has no machine.
