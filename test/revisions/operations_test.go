@@ -897,19 +897,26 @@ func (o *oracle) unblockRollouts(retried map[string]bool) (found bool) {
 func (o *oracle) reasonToResume(open model.Rollout) string {
 	waitsForRole := slices.ContainsFunc(o.machines, func(m *machine) bool { return m.waitsForRole })
 	switch {
+	// Docs: "| A paused rollout | `muster rollout resume` |"
 	case open.State == model.RolloutPaused:
 		return "it is paused"
+	// Docs: "If no reachable host provides a role that goes first, the rollout waits until one does or you resume it."
 	case strings.Contains(open.Reason, "no reachable host provides"):
 		return "a role that goes first has no host"
+	// Docs: "If a host that must go first can't start, for example because it is offline or waiting for a role, the
+	// rollout waits until it can or you resume it."
 	case o.isStaged && waitsForRole && strings.Contains(open.Reason, "must go first are unreachable"):
 		return "a host that has moved to Prod waits for a role there, until the correction is promoted"
 	case open.Counts.Failed > 0: // none of the other reasons excuses a host that is still failing
+	// Docs: "If a load balancer fails to apply the list without the old hosts, the rollout stops. Repair the load
+	// balancer, and then resume the rollout."
 	case strings.Contains(open.Reason, "cannot leave its host lists"):
 		return "it has stopped for a balancer, and has no host to retry"
+	// Docs: "An apply doesn't continue the rollout of a manual edit, so resume it once its failed hosts are repaired."
 	case strings.Contains(open.Reason, "failed hosts are repaired") && !o.belongsToSite(open.ID):
 		return "its hosts are repaired, but no apply continues a manual edit"
 	// Docs: "A stopped rollout doesn't continue with values that have failed until"
-	case strings.Contains(open.Reason, "no host has passed") && slices.ContainsFunc(o.failedValues, o.isSpared):
+	case strings.Contains(open.Reason, "no host has passed") && o.withholdsFailedValue(open.ID):
 		return "a failed host was spared a harmless value that other hosts should have"
 	}
 

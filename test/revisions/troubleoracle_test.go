@@ -57,7 +57,8 @@ func (s step) contradicts(file string) bool {
 	case s.uninstalls():
 		return file != ""
 	case file == "":
-		return !s.IfNotified // removing a file notifies its handlers
+		// Docs: "Removing a file also triggers its handlers, even when the whole application is being removed."
+		return !s.IfNotified
 	case s.Type == "services" && s.Verb == "apply":
 		return s.stopsService() != isOff(file)
 	case s.Type == "services":
@@ -215,14 +216,39 @@ func (o *oracle) recordFailedValues(m *machine) {
 	}
 }
 
-// isSpared reports whether a machine has lost a value that it failed, although a present or future host should get it.
-func (o *oracle) isSpared(f failedValue) bool {
-	awaits := func(m *machine) bool {
-		return !f.isIn(o.sent[m.name]) && (f.isIn(o.latest().render(m)) || f.isIn(o.prodHead().render(m)))
+// withholdsFailedValue reports whether a rollout has yet to deliver a value that a machine has failed and then
+// lost, and that none of the rollout's machines has passed.
+func (o *oracle) withholdsFailedValue(id string) bool {
+	hosts := o.rolloutHosts(id)
+	return slices.ContainsFunc(o.failedValues, func(f failedValue) bool {
+		hasPassed := func(h model.RolloutHost) bool {
+			m := o.machine(h.Host)
+			return h.State == model.RolloutSucceeded && f.value != "" && !m.hasFailed && f.isIn(filesOf(m))
+		}
+		awaits := func(h model.RolloutHost) bool {
+			return h.State == model.RolloutPending && !f.isIn(o.sent[h.Host]) && o.shouldHave(o.machine(h.Host), f)
+		}
+
+		isDesired := slices.ContainsFunc(hosts, awaits) || o.awaitsNewHosts(o.tracked(id), f)
+		return isDesired && !f.isIn(o.sent[f.machine.name]) && !slices.ContainsFunc(hosts, hasPassed)
+	})
+}
+
+// shouldHave reports whether a value is in the newest desired state of a machine.
+func (o *oracle) shouldHave(m *machine, f failedValue) bool {
+	return f.isIn(o.latest().render(m)) || (m.env == "Prod" && f.isIn(o.prodHead().render(m)))
+}
+
+// awaitsNewHosts reports whether a rollout would release a setting with a failed value, which only the failed machine's
+// own setting hides. t may be nil.
+func (o *oracle) awaitsNewHosts(t *trackedRollout, f failedValue) bool {
+	if t == nil || t.isOver || f.value == "" || !slices.Contains(slices.Collect(maps.Values(t.rows())), f.value) {
+		return false
 	}
 
-	isDeclared := f.value != "" && slices.Contains(slices.Collect(maps.Values(o.latest())), f.value)
-	return !f.isIn(o.sent[f.machine.name]) && (isDeclared || slices.ContainsFunc(o.machines, awaits))
+	inherited := maps.Clone(o.headOf(t.revisions[len(t.revisions)-1]))
+	maps.DeleteFunc(inherited, func(r row, _ string) bool { return r.kind == settingRow && r.owner == f.machine.name })
+	return f.isIn(inherited.render(f.machine))
 }
 
 // countTrouble counts what a new order has to do with the machine's last one.
