@@ -445,3 +445,20 @@ func TestHostFailsIfItsCanceledActionCannotBeUndone(t *testing.T) {
 		t.Fatalf("the host is %+v, want a failure that says how to undo the edit", hosts[0])
 	}
 }
+
+func TestFailedHostStandsInForACanaryThatItsRolloutHoldsBack(t *testing.T) {
+	s := newShop(t)
+	stopped := s.stopAfterRelease()
+	s.do(setTemplate("motd", "M2").with("canary=p2")) // it corrects nothing
+	s.expectUntouched(s.machines...)
+
+	s.do(site(set(prod, "v", bad+"2"), set(staging, "v", "s3")).with("canary=p2&max_failures=9"))
+	s.expectFile("web", "T1 bad2 w1", s.p1)
+	s.expectUntouched(s.p2, s.p3, s.s1)
+
+	correction := s.do(site(set(prod, "v", "v2")).with("canary=p2"))
+	s.expectFile("web", "T1 v2 w1", s.prodHosts()...)
+	s.expectNever(bad, s.p2, s.p3)
+	s.expectState(stopped, model.RolloutSucceeded)
+	s.expectState(correction, model.RolloutSucceeded)
+}

@@ -519,6 +519,10 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 	}
 
 	o.checkPlace(t, m)
+	if o.mayReplaceCanary(t, m) {
+		t.waves.canary = m.name
+	}
+
 	canary := t.hosts[t.waves.canary]
 	awaitsCanary := canary != "" && canary != model.RolloutSucceeded && canary != model.RolloutSkipped
 	reason := ""
@@ -550,6 +554,16 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 	if reason != "" {
 		o.violated(1, "%s has its turn for revision %d, although %s", m.name, last.number, reason)
 	}
+}
+
+// mayReplaceCanary reports whether a host has failed in a stopped rollout that holds the canary of t back.
+//
+// Docs: "If the stopped rollout holds the correction's canary back, a failed host becomes the canary."
+func (o *oracle) mayReplaceCanary(t *trackedRollout, m *machine) bool {
+	return slices.ContainsFunc(o.rollouts, func(stopped *trackedRollout) bool {
+		_, hasFailed := stopped.failed[m]
+		return hasFailed && stopped.holds[t.waves.canary]
+	})
 }
 
 // mayBeRecovering reports whether a host has revisions that a rollout replaces. If it is failing them, it goes first.

@@ -78,6 +78,51 @@ func correctionsOf(r state.Reader, row *model.RolloutHostRow) (corrections []*mo
 	return corrections
 }
 
+// canaryStandIn returns the ID of the host that must replace the canary, or "". If a stopped rollout holds the canary
+// back, its correction has to start on a host that has failed there. The two would otherwise wait for each other.
+func (s status) canaryStandIn(r state.Reader) string {
+	isHeldCanary := func(row *model.RolloutHostRow) bool {
+		return row.HostID == s.Waves.Canary && row.State == model.RolloutPending && s.isBehindHalted(r, row)
+	}
+	if !s.Unreleased || s.Halt != "" || !slices.ContainsFunc(s.rows, isHeldCanary) {
+		return ""
+	}
+
+	for _, change := range state.List[model.Change](r, model.OpenChangesOf(s.Waves.Canary)) {
+		for _, holder := range rolloutsOf(r, change) {
+			if !isUnsent(change) || holder.Halt != model.RolloutStopped {
+				continue
+			}
+
+			corrects := func(row *model.RolloutHostRow) bool { return s.mayCorrect(r, holder, row) }
+			if rows := s.where(corrects); len(rows) > 0 {
+				return slices.MinFunc(rows, inTurnOrder).HostID
+			}
+		}
+	}
+
+	return ""
+}
+
+// mayCorrect reports whether a host can take its turn now, and that turn changes an application with which the host
+// has failed in a stopped rollout.
+func (s status) mayCorrect(r state.Reader, stopped *model.RolloutRow, row *model.RolloutHostRow) (isShared bool) {
+	there, ok := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(stopped.Key(), row.HostID))
+	if !ok || there.State != model.RolloutFailed || row.State != model.RolloutPending || s.waitReason(r, row) != "" {
+		return false
+	}
+
+	err := state.DryRun(state.Committed(r), s.Actor).Try(func(tx *state.Tx) error {
+		if err := delivery.TakeTurn(tx, s.RolloutRow, row.HostID, nil); err != nil {
+			return err
+		}
+
+		isShared = slices.ContainsFunc(changesOfTurn(tx, row), sharesApplication(tx, there))
+		return nil
+	})
+	return err == nil && isShared
+}
+
 // isRecovering reports whether a stopped rollout has yet to decide whether it continues after a retry.
 func (s status) isRecovering() bool { return s.Continues && s.Halt == model.RolloutStopped }
 

@@ -304,6 +304,11 @@ func (w World) fillWave(r state.Reader, s status, wave []*model.RolloutHostRow, 
 // the middle of a wave. After a failure, it starts one host or stops the rollout unless the wave is vouched for.
 func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
 	ro := *s.RolloutRow
+	if standIn := s.canaryStandIn(r); standIn != "" {
+		ro.Waves.Canary = standIn
+		return step{rollout: &ro}
+	}
+
 	rows := s.candidates(r, onlyRetries, len(s.rows), nil)
 	if len(rows) > 0 && s.needsCanary(rows[0]) {
 		ro.Waves.Canary = rows[0].HostID
