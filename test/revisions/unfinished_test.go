@@ -6,7 +6,9 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // outcomeAfter sends a request of the site, and returns what the command line would report.
@@ -306,6 +308,133 @@ func TestDecisionRepeatsOnlyTheInterruptedAction(t *testing.T) {
 			s.expectRuns(s.p1, interrupted, 2)
 			s.expectRuns(s.p1, "first", 1)
 			s.expectStatus(s.p1, model.InSync)
+		})
+	}
+}
+
+func TestFixAfterASecondRollbackDeliversTheWholeRelease(t *testing.T) {
+	for name, second := range map[string]request{
+		"an edit":             setTemplate("motd", crash+"2"),
+		"a restored resource": action("name:p1", "reapply", object{"resource": "applications/motd/files/conf"}),
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			s.start(site(setTemplate("web", "T2"), setTemplate("motd", crash)))
+			s.lead()
+			s.dispatch(s.p1)
+			s.do(second)
+			s.do(setTemplate("motd", "M2"))
+			s.expectFile("web", "T2", s.p1)
+			s.expectStatus(s.p1, model.InSync)
+		})
+	}
+}
+
+func TestFailedRemovalWaitsWhileItsApplicationIsOnItsWayBack(t *testing.T) {
+	for name, finish := range map[string]func(s *shop, rollout, change request){
+		"apply":   func(s *shop, _, _ request) { s.do(apply()) },
+		"rollout": func(s *shop, rollout, _ request) { s.do(rollout) },
+		"change":  func(s *shop, _, change request) { s.expectConflict(change, "is assigned again") },
+		"dismissed": func(s *shop, rollout, _ request) {
+			s.do(deleteChanges(s.p1))
+			s.do(apply())
+			s.do(rollout)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			removal := s.failCommandOnce("uninstall-web", apply(assignToWeb()))
+			retryChange := s.retryFailure()
+			back := s.hold(site(assignToWeb("web")))
+			finish(s, control(removal, "retry"), retryChange)
+			s.expectUntouched(s.p1)
+			s.do(control(back, "resume"))
+			s.expectFinishedBy(apply())
+			s.expectNever("uninstall-web", s.p1)
+		})
+	}
+}
+
+func TestCanceledRemovalIsNotFinished(t *testing.T) {
+	s := newShop(t)
+	removal := s.failCommandOnce("uninstall-web", apply(assignToWeb()).with("canary=p1"))
+	retryChange := s.retryFailure()
+	s.do(control(removal, "cancel"))
+	s.expectConflict(retryChange, "is assigned again")
+	s.expectFinishedBy(apply())
+	s.expectNever("uninstall-web", s.p1)
+}
+
+func TestPromotionDecidesAboutAFailedRemoval(t *testing.T) {
+	for wantRuns, apps := range [][]string{{"web"}, nil} {
+		t.Run(fmt.Sprint(apps), func(t *testing.T) {
+			s := newStagedShop(t)
+			s.do(apply(assignToWeb()))
+			s.failCommandOnce("uninstall-web", promote(prod))
+			s.do(apply(assignToWeb(apps...)))
+			s.expectUntouched(s.p1)
+			s.do(promote(prod).with("batch=1"))
+			s.expectRuns(s.p1, "uninstall-web", wantRuns)
+			s.expectStatus(s.p1, model.InSync)
+		})
+	}
+}
+
+func TestSuccessorThatWasQueuedBehindAFailingRemovalStillFollowsIt(t *testing.T) {
+	s := newShop(t)
+	s.p1.brokenCommand = "uninstall-web"
+	s.start(apply(assignToWeb()))
+	s.lead()
+	s.dispatch(s.p1)
+
+	successor := application("web")
+	successor["name"] = "www"
+	s.start(apply(createApplication(successor), setTemplate("www", "T3"), assignToWeb("www")))
+	s.lead()
+	s.work(s.p1)
+	s.p1.brokenCommand = ""
+	s.forget()
+	s.settle()
+	s.expectFinishedBy(apply())
+	s.expectCommands(s.p1, "uninstall-web install-web reload-web")
+}
+
+func TestRetryOfARestoredFileOmitsAHandlerThatIsGone(t *testing.T) {
+	s := newShop(t)
+	app := withHandler(application("motd"), "file://conf", "flush")
+	s.do(apply(replaceApplication(app)))
+	s.tamper(s.p1, "motd", "edited")
+	s.forget()
+	s.failCommandOnce("flush", apply())
+	s.expectFinishedBy(apply(motdWith("_uninstall", "flush")))
+	s.expectNever("flush", s.p1)
+}
+
+func TestRetryKeepsTheStateOfAServiceOnlyIfAPersonChoseIt(t *testing.T) {
+	for verb, isEnabledLater := range map[string]bool{"update": false, "stop": true} {
+		t.Run(verb, func(t *testing.T) {
+			s := newShop(t)
+			s.do(apply(webWithService(true), setWebUnit("U1")))
+			s.p1.unwritable = "webd"
+			orgID := s.orgID()
+			s.update(func(tx *state.Tx) error {
+				_, err := orchestrate.RunServiceAction(tx, orgID, s.p1.hostID, "web", "webd", verb)
+				return err
+			})
+			s.settle()
+			s.p1.unwritable = ""
+			retry := s.retryFailure()
+
+			// The change of the edit never runs, so it does not resolve the failure.
+			if !isEnabledLater {
+				s.start(webWithService(false))
+				s.lead()
+				s.do(request{"DELETE", fmt.Sprint(s.p1.path(), "/changes/", s.pendingChanges(s.p1)[0].OrderNum), nil})
+			}
+
+			s.forget()
+			s.do(retry)
+			s.expectEvents(s.p1, "stop webd")
 		})
 	}
 }

@@ -51,7 +51,7 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		}
 	}
 
-	if mayBeReplanned && plan.InstallsIntactApplication(r, first) {
+	if mayBeReplanned && plan.OverlooksFailedRemoval(r, first) {
 		if err := replanUnsent(tx, hostID); err != nil {
 			return nil, false, err
 		}

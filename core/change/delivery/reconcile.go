@@ -195,6 +195,7 @@ func replanUnsent(tx *state.Tx, hostID string) error {
 
 // planConfiguration gives a new or unsent change the tasks of a transition. Without any, it leaves no change.
 func (p *hostPlanner) planConfiguration(change *model.Change, t *plan.Transition, moves []*move) (err error) {
+	t.Awaited = awaitedApplications(p.tx, p.host)
 	draft := t.Diff()
 	for _, appID := range t.Removed() {
 		if err := p.dismissDrift(appID); err != nil {

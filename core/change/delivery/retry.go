@@ -94,7 +94,54 @@ func planRetry(view revision.View, host *model.HostRow, old *model.Change, skipI
 		draft = draft.WithoutInterrupted(old)
 	}
 
-	return draft.OrEmptyRetry(old), nil
+	return draft.OrEmptyRetry(old), checkRemovals(view, host, &draft)
+}
+
+// awaitedApplications returns the IDs of the applications with a failed removal that a host only lacks because it has
+// yet to receive a revision, or to lose a canceled one.
+func awaitedApplications(r state.Reader, host *model.HostRow) (appIDs []string) {
+	if applied, ok := state.Get[model.AppliedRow](revision.Untracked(r), host.ID); !ok || len(applied.Removals) == 0 {
+		return nil
+	}
+
+	latest := revision.Latest(r)
+	head := revision.Head(latest, revision.TrackOfHost(latest, host.ID))
+	future, ok := state.Get[model.HostRow](head, host.ID)
+	if !ok {
+		return nil
+	}
+
+	// The installations of roles get their rows only in the host's turn.
+	view := revision.ViewOf(r, host.ID)
+	_, membership := newMembershipPlanner(head, host.OrgID).next(future, causeOfWrite(view, host.ID))
+	assigned := membership.AppIDs
+	for _, installed := range state.List[model.InstallationRow](head, model.InstallationsOf(host.ID)) {
+		if !installed.ByRole {
+			assigned = append(assigned, installed.AppID)
+		}
+	}
+
+	for _, removal := range plan.DueRemovals(view, host.ID) {
+		if plan.IsAmong(head, host, removal, assigned) {
+			appIDs = append(appIDs, removal.AppID)
+		}
+	}
+
+	return appIDs
+}
+
+// checkRemovals returns a Conflict error if a retry would uninstall one of the awaitedApplications.
+func checkRemovals(r state.Reader, host *model.HostRow, retry *plan.Draft) error {
+	awaited := awaitedApplications(r, host)
+	for _, task := range retry.Tasks {
+		if slices.Contains(awaited, task.AppID) {
+			return model.Errorf(model.Conflict, "the removal of application %q can't be retried, because it is assigned "+
+				"again: let that rollout reach the host, or apply or promote again if the removal was canceled",
+				task.Origin.Application)
+		}
+	}
+
+	return nil
 }
 
 // workLeftBy returns the unfinished work of a failed change. Later changes may have taken it over, and failed too. It
@@ -155,9 +202,15 @@ func RetryChanges(tx *state.Tx, host *model.HostRow, failed []*model.Change) err
 }
 
 // QueueFailedWork queues one change that finishes failed work, and then a retry of each failed action in that work. It
-// ignores the changes that no longer count or that need a decision. The host must have caught up on all writes.
+// ignores the changes that no longer count or that need a decision. The host must have caught up on all writes. It
+// returns a Conflict error if the work would remove an application that is on its way back.
 func QueueFailedWork(tx *state.Tx, host *model.HostRow, work model.FailedWork) error {
-	if _, err := QueueChange(tx, host.ID, plan.Finish(revision.ViewOf(tx, host.ID), host, work)); err != nil {
+	draft := plan.Finish(revision.ViewOf(tx, host.ID), host, work)
+	if err := checkRemovals(tx, host, &draft); err != nil {
+		return err
+	}
+
+	if _, err := QueueChange(tx, host.ID, draft); err != nil {
 		return err
 	}
 

@@ -11,7 +11,8 @@ import (
 )
 
 // Action is a change with particular tasks that a person has asked for, such as a restart or a patch. The desired state
-// doesn't say what those are, so an Action is the only thing whose tasks are ever copied.
+// doesn't say what those are, so an Action is the only thing whose tasks are ever copied. One that applies resources
+// again, as the repair of drift does, only keeps which resources those are.
 type Action struct{ change *model.Change }
 
 // ActionOf returns a change, which must have its tasks, as an Action. It returns false for any other kind of change.
@@ -102,20 +103,31 @@ func (p *planner) repeat(task model.Task) {
 	switch {
 	case p.failed != nil:
 		p.act(p.failureTask(p.failed))
-	case res == nil:
+	case res == nil, task.IfNotified && !p.stillReactsWith(&task, res):
 	case task.Verb == verbAct && !task.Once:
 		p.act(p.withCurrentScript(task, res))
-	case task.Watch != nil: // a particular version of a package
+	case task.Watch != nil: // a person has chosen the version of a package, or the state of a service
 		p.add(task)
 	default:
 		num := p.plan(res).OrderNum
 		fresh := &p.draft.Tasks[num]
 		fresh.Notifies = model.Union(fresh.Notifies, task.Notifies)
-		if task.Type == model.TypeServices { // starting or stopping it deliberately differs from the desired state
-			fresh.Description = task.Description
-			fresh.Want = task.Want
-		}
 	}
+}
+
+// stillReactsWith reports whether the current application still runs a conditional task when a resource changes.
+func (p *planner) stillReactsWith(task *model.Task, res model.Resource) bool {
+	service, isService := res.(*model.Service)
+	switch {
+	case isService && !mayRun(ServiceOn(p.installation, service)):
+		return false
+	case isService && task.Action == ifRunning+"restart" && p.followsFiles(service): // see addRestarts
+		return true
+	}
+
+	return slices.ContainsFunc(p.reactions().All, func(reaction Reaction) bool {
+		return targetOf(task) == handlerTarget{reaction.do.Action, reaction.do.Resource}
+	})
 }
 
 // withCurrentScript makes a task that runs a command or a file refer to the version res.
@@ -146,6 +158,7 @@ func (a Action) refresh(was, is revision.View, host *model.HostRow) Draft {
 		want := DeclaredTask(is, task).Want
 		if want != nil && string(DeclaredTask(was, task).Want) == string(task.Want) {
 			task.Want = want
+			task.Watch = nil
 		}
 	}
 

@@ -61,7 +61,11 @@ func RunService(r revision.View, installation *model.InstallationRow, s *model.S
 	wanted := ServiceOn(installation, s)
 	wanted.Running = &running
 	what, want := wanted.Apply()
-	return planTasks(r, installation, "", func(p *planner) { p.want(p.taskFor(s, VerbApply, what), want) })
+	return planTasks(r, installation, "", func(p *planner) {
+		task := p.taskFor(s, VerbApply, what)
+		task.Watch = model.ToJSON(want) // tells a retry that a person has chosen this state
+		p.want(task, want)
+	})
 }
 
 // InstallPackage plans to install or update one package of an application on a host. If version is empty, an

@@ -24,6 +24,8 @@ type Transition struct {
 	ByMachine bool // a machine's report has caused it, so it doesn't catch up on failed work
 	// Finish is the failed work that it finishes even if the targets are the same.
 	Finish model.FailedWork
+	// Awaited has the IDs of the applications whose failed removal must wait, because they are on their way back.
+	Awaited []string
 }
 
 // Diff plans the transition as one change. Applications are uninstalled first, and resources that both targets declare

@@ -37,7 +37,7 @@ func (t *Transition) findUnfinished(edited []part) unfinishedWork {
 		return work
 	}
 
-	for _, appID := range slices.Concat(t.Finish.AppIDs, t.predecessorsOf(edited)) {
+	for _, appID := range slices.Concat(t.Finish.AppIDs, predecessorsOf(t.View, t.Host.ID, edited)) {
 		work.apps[appID] = nil
 	}
 
@@ -53,6 +53,7 @@ func (t *Transition) findUnfinished(edited []part) unfinishedWork {
 		failed = slices.Delete(failed, i, i+1)
 	}
 
+	maps.DeleteFunc(work.apps, func(appID string, _ *model.Change) bool { return slices.Contains(t.Awaited, appID) })
 	return work
 }
 
@@ -60,6 +61,10 @@ func (t *Transition) findUnfinished(edited []part) unfinishedWork {
 func (t *Transition) takesOver(change *model.Change, edited []part, work unfinishedWork) bool {
 	// No view has the tasks of an action, and only another retirement may continue a teardown.
 	if change.Kind == model.ChangeAction || change.Teardown || HasUnknownWork(change) || hasUncertainAction(change) {
+		return false
+	}
+
+	if slices.ContainsFunc(t.Awaited, change.Removes) {
 		return false
 	}
 
@@ -91,9 +96,13 @@ func (t *Transition) suspectsOf(change *model.Change) []string {
 }
 
 // leftUnfinishedBy returns the IDs of the applications in which a change has left a failure or a due handler that no
-// later change has taken over.
+// later change has taken over. The applications of a rollback belong together even if one has failed again since.
 func (t *Transition) leftUnfinishedBy(change *model.Change) (appIDs []string) {
 	isOpen := ownsFailure(t.View, change)
+	if change.UndoneSummary() != "" {
+		isOpen = t.isStillFailing(change)
+	}
+
 	for i := range change.Tasks {
 		if task := &change.Tasks[i]; task.AppID != "" && task.Status() == model.TaskError && isOpen(task) {
 			appIDs = append(appIDs, t.ownerOf(task))
@@ -107,6 +116,19 @@ func (t *Transition) leftUnfinishedBy(change *model.Change) (appIDs []string) {
 	}
 
 	return model.Union(appIDs)
+}
+
+// isStillFailing is like ownsFailure, but also accepts the later failures that anyone may finish.
+func (t *Transition) isStillFailing(change *model.Change) func(*model.Task) bool {
+	counts := map[string]bool{change.ID: true}
+	for _, later := range UnresolvedChanges(t.View, t.Host.ID) {
+		if !later.Teardown && DecisionReason(t.View, later) == "" {
+			counts[later.ID] = true
+		}
+	}
+
+	failures := HostFailures(t.View, t.Host.ID)
+	return func(task *model.Task) bool { return counts[failures.Of(task).Change] }
 }
 
 // ownerOf returns the ID of the application that answers for an earlier task now.

@@ -109,6 +109,12 @@ func (t Target) heirOf(r state.Reader, appID, name string) string {
 	return heir.AppID
 }
 
+// IsAmong reports whether the application of a removal, or its namesake, is among some applications of r.
+func IsAmong(r state.Reader, host *model.HostRow, removal model.Removal, appIDs []string) bool {
+	target := Target(slicesx.Map(appIDs, func(id string) TargetEntry { return TargetEntry{AppID: id} }))
+	return target.heirOf(r, removal.AppID, loadRecording(r, host, removal.AppID, removal.Manifest).app.Name) != ""
+}
+
 // withReturning returns the transition with a baseline that has the applications that return before their removal has
 // started. They are edited instead of installed, so that _install doesn't run on a live installation.
 func (t *Transition) withReturning() *Transition {
@@ -137,24 +143,30 @@ func isIntact(r state.Reader, applied *model.AppliedRow, removal model.Removal) 
 		!isRemovalQueued(r, applied.HostID, removal.AppID)
 }
 
-// InstallsIntactApplication reports whether a change installs an application that the machine still has. That happens
-// if it was planned behind a removal that has then failed to start.
-func InstallsIntactApplication(r state.Reader, change *model.Change) bool {
+// OverlooksFailedRemoval reports whether a change installs an application that the machine still has, or whose
+// predecessor must go first. That happens if it was planned behind a removal that has then failed.
+func OverlooksFailedRemoval(r state.Reader, change *model.Change) bool {
 	if len(change.Installs) == 0 {
 		return false
 	}
 
 	applied := appliedRow(r, change.HostID)
 	return slices.ContainsFunc(applied.Removals, func(removal model.Removal) bool {
-		return slices.Contains(change.Installs, removal.AppID) && isIntact(r, applied, removal)
+		if slices.Contains(change.Installs, removal.AppID) {
+			return isIntact(r, applied, removal)
+		}
+
+		whole := part{Draft: Draft{Installs: change.Installs, Tasks: lookup.WithTasks(r, change).Tasks}}
+		predecessors := predecessorsOf(r, change.HostID, []part{whole})
+		return !change.Removes(removal.AppID) && slices.Contains(predecessors, removal.AppID)
 	})
 }
 
 // predecessorsOf returns the IDs of the applications that still owe _uninstall, and whose resources an installation
 // among parts takes over. They must go first, or _uninstall would later destroy the data of the successor.
-func (t *Transition) predecessorsOf(parts []part) (appIDs []string) {
-	lastApplied := LastApplied(t.View, t.Host.ID)
-	for _, due := range appliedRow(t.View, t.Host.ID).Due {
+func predecessorsOf(r state.Reader, hostID string, parts []part) (appIDs []string) {
+	lastApplied := LastApplied(r, hostID)
+	for _, due := range appliedRow(r, hostID).Due {
 		takesOver := func(task model.Task) bool { return lastApplied(&task) != nil && lastApplied(&task).AppID == due.AppID }
 		isSuccessor := func(p part) bool { return len(p.Installs) > 0 && slices.ContainsFunc(p.Tasks, takesOver) }
 		if due.Name == onUninstall && slices.ContainsFunc(parts, isSuccessor) {
