@@ -31,7 +31,7 @@ func TestPanicInTurnFailsOnlyThatHost(t *testing.T) {
 	t.Parallel()
 	s := coretest.NewSite(t, 3)
 	id := s.Begin(model.Waves{Batch: "3"}, s.SetPort("81"))
-	panicIn(s, ".startTurn", s.IDs["h02"])
+	panicIn(s, ".startTurn(", s.IDs["h02"])
 	s.Settle()
 
 	s.ExpectFiles("h00", "listen 81;")
