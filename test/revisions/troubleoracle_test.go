@@ -54,6 +54,8 @@ func (s step) contradicts(file string) bool {
 	switch {
 	case s.Type == "commands" && s.Verb != "act": // it only stores or forgets the command
 		return false
+	case s.Type == "agent" && s.Verb == "forget": // the only step of an empty change, which does nothing
+		return false
 	case s.uninstalls():
 		return file != ""
 	case file == "":
