@@ -52,6 +52,15 @@ func (s *shop) failCommandOnce(name string, r request) string {
 // retryFailure returns the request that retries the first failed change of p1.
 func (s *shop) retryFailure() request { return request{"PUT", s.failedChange(s.p1) + "/_retry", nil} }
 
+func TestStatusSuggestsFinishingAFailedRemoval(t *testing.T) {
+	s := newShop(t)
+	s.failCommandOnce("uninstall-web", apply(setTier(s.p1, "none")))
+	got := get[model.Outcome](s.cluster, org+"/outcome?q=name:p1").Reasons
+	if len(got) != 1 || got[0].Next != "muster apply" || !strings.Contains(got[0].Message, "runs _install") {
+		t.Fatalf("the reasons are %v, want one that suggests muster apply and warns of _install", got)
+	}
+}
+
 // webWithScript returns the application web with another script for one of its commands.
 func webWithScript(command, script string) object {
 	app := application("web")

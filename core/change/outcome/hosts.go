@@ -235,14 +235,22 @@ func (j *judge) judgeFailures(h *host) bool {
 		return true
 	}
 
-	// Repairing only this host would leave its rollout stopped.
-	next := j.repairCommand(h, appID, "host reapply")
-	if ro, ok := state.Get[model.RolloutRow](j.State, latest.Rollout); ok && ro.Unreleased {
-		next = j.retryCommand(ro)
+	j.addRepair(h, failedTask(failure, j.finishCommand(h, latest, appID)), j.withAdvice(h.Row.ID, failure.Error))
+	return true
+}
+
+// finishCommand returns the command that finishes a change which has failed in an application. Reapplying the host
+// would leave an unreleased rollout stopped, and would skip the _uninstall handlers of a removal.
+func (j *judge) finishCommand(h *host, change *model.Change, appID string) string {
+	ro, hasRollout := state.Get[model.RolloutRow](j.State, change.Rollout)
+	switch {
+	case hasRollout && (ro.Unreleased || change.Removes(appID)):
+		return j.retryCommand(ro)
+	case len(change.Removals) > 0:
+		return j.repairCommand(h, appID, "rollout retry --host")
 	}
 
-	j.addRepair(h, failedTask(failure, next), j.withAdvice(h.Row.ID, failure.Error))
-	return true
+	return j.repairCommand(h, appID, "host reapply")
 }
 
 // withAdvice adds the ways out to the error of a host that no edit of the application can correct.

@@ -290,7 +290,7 @@ func UninstallAdvice(r state.Reader, hostID string) string {
 	for _, change := range UnresolvedChanges(r, hostID) {
 		if failed := FailedTask(change); change.Removes(failed.AppID) && isUninstallAction(failed) {
 			return "_uninstall runs in the version that the host was last sent: to correct it, assign the application " +
-				"again before you remove it, or skip it with muster host reapply"
+				"again, which runs _install, and then remove it, or skip _uninstall with muster host reapply"
 		}
 	}
 
