@@ -415,7 +415,7 @@ func FailingIn(r state.Reader, ro *model.RolloutRow, hostID string) (failing mod
 
 		// A host that is still working on a replaced rollout has not passed it either.
 		hasPassed := row.State == model.RolloutSucceeded || row.State == model.RolloutSkipped
-		if slices.Contains(own.Replaces, id) && !hasPassed {
+		if slices.Contains(own.Replaces, id) && (!hasPassed || isStillSpared(r, own, row)) {
 			return model.FailingThis
 		}
 
@@ -425,6 +425,22 @@ func FailingIn(r state.Reader, ro *model.RolloutRow, hostID string) (failing mod
 	}
 
 	return failing
+}
+
+// isStillSpared reports whether a host has finished a replaced rollout without trying its values, and is spared those
+// of u too. It needs a turn anyway, or its view would keep the failed values until it loses its exception. That turn
+// changes nothing, so it is not worth waiting or failing for.
+func isStillSpared(r state.Reader, u *model.UnreleasedRow, row *model.RolloutHostRow) bool {
+	if row.PassedWith == "" {
+		return false
+	}
+
+	replaced, ok := state.Get[model.RolloutRow](r, row.Rollout)
+	if !ok || replaced.StopCause != model.StopUntried || row.Wave <= replaced.Accepted {
+		return false
+	}
+
+	return !IsUnreachable(r, row.HostID) && len(plan.HostFailures(r, row.HostID)) == 0 && !Affects(r, u, row.HostID)
 }
 
 // isBehindPromotion reports whether the revisions of u can reach a host only through a promotion. Such a host may have

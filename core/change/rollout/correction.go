@@ -157,6 +157,23 @@ func (s status) hasNewValues(r state.Reader, row *model.RolloutHostRow) bool {
 	return isSettled && row.Wave > s.Accepted && agents.Baseline(r, row.HostID) != row.PassedWith
 }
 
+// returnedHost returns the ID of a host that has failed a replaced rollout, still has its values, and can now try their
+// correction, or "". It may become the witness that a stopped rollout lacks.
+func (s status) returnedHost(r state.Reader) string {
+	if !s.StoppedBy(model.StopUntried) {
+		return ""
+	}
+
+	hasFailed := s.evidence(r).hasFailed
+	for _, row := range s.in(model.RolloutPending) {
+		if hasFailed[row.HostID] && delivery.HasReplaced(r, s.RolloutRow, row.HostID) && s.waitReason(r, row) == "" {
+			return row.HostID
+		}
+	}
+
+	return ""
+}
+
 // lostHosts returns the hosts that went silent during their turn, and were retired.
 func (s status) lostHosts() []*model.RolloutHostRow {
 	return s.where(func(row *model.RolloutHostRow) bool { return row.Lost })

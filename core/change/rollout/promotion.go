@@ -54,7 +54,12 @@ func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *
 		return ro, begun, err
 	}
 
-	return ro, true, load(tx, ro).checkPredecessors(tx.Untracked(), env, req.Override)
+	s := load(tx, ro)
+	if err := s.checkVouched(tx, env, p, req.Override); err != nil {
+		return nil, false, err
+	}
+
+	return ro, true, s.checkPredecessors(tx.Untracked(), env, req.Override)
 }
 
 // LastPromoted returns the number of the newest promotion to an environment that is in effect, or 0.

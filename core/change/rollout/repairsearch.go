@@ -153,7 +153,8 @@ func (p *Repairs) addRetry(s status) {
 	}
 
 	// Repeating a request is not a decision, but its edits may correct the values that no host has passed.
-	if s.StoppedBy(model.StopLostHosts) || (s.StoppedBy(model.StopUntried) && p.Edits == nil) {
+	staysUntried := s.StoppedBy(model.StopUntried) && p.Edits == nil && s.returnedHost(p.State) == ""
+	if s.StoppedBy(model.StopLostHosts) || staysUntried {
 		return
 	}
 

@@ -261,6 +261,10 @@ func (s status) reviewStop(r state.Reader, due *stop) step {
 	case due != nil && (s.StoppedBy(model.StopUntried) || due.cause == model.StopLostHosts):
 		ro.Stop(due.cause, due.reason)
 	case due != nil || !s.isPastFailures(r):
+	case s.Continues && s.returnedHost(r) != "":
+		ro.Waves.Canary = s.returnedHost(r)
+		ro.Halt = ""
+		ro.Reason = ""
 	case s.evidence(r).barsRollout():
 		ro.Stop(model.StopUntried, untriedReason)
 	case s.isAskedToContinue(r):

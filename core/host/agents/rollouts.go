@@ -332,6 +332,11 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 	return state.Put(tx, row)
 }
 
+func isRevisionWithoutWaves(r state.Reader, rolloutKey string) bool {
+	ro, ok := state.Get[model.RolloutRow](r, rolloutKey)
+	return ok && len(ro.Revisions) > 0 && !ro.InWaves()
+}
+
 // maxFailedTargets limits RolloutHostRow.FailedWith.
 const maxFailedTargets = 8
 
@@ -349,7 +354,7 @@ func recordTried(r state.Reader, row *model.RolloutHostRow) {
 	row.PassedWith = ""
 	hasFailedBefore := len(row.FailedWith) > 0 || row.Failing == model.FailingThis
 	switch {
-	case row.Wave == 0 || row.Turn != nil || row.Retirement != "":
+	case row.Turn != nil || row.Retirement != "" || (row.Wave == 0 && !isRevisionWithoutWaves(r, row.Rollout)):
 	case row.State == model.RolloutSucceeded && hasFailedBefore:
 		row.PassedWith = Baseline(r, row.HostID)
 	case row.State == model.RolloutFailed && len(row.Changes) > 0 && len(row.FailedWith) < maxFailedTargets:

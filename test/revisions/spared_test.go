@@ -1,0 +1,107 @@
+package revisions
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// The tests in this file are about what follows once a failed host was spared: its return, and a promotion.
+
+func TestHostThatReturnsToItsRoleTriesTheCorrection(t *testing.T) {
+	for name, way := range map[string]func(*shop) (leave, back request){
+		"label by hand": func(s *shop) (leave, back request) { return setTier(s.p2, "none"), setTier(s.p2, "web") },
+		"selector": func(*shop) (leave, back request) {
+			return apply(updateRole("web", webSelector+" !name:p2", "web")), apply(updateRole("web", webSelector, "web"))
+		},
+	} {
+		for _, isOffline := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, offline %t", name, isOffline), func(t *testing.T) {
+				s := newShop(t)
+				leave, back := way(s)
+				id := s.do(apply(set(prod, "v", bad), set(prod, "w", "w2")).with("canary=p2&batch=1"))
+				s.do(leave)
+				s.setOffline(s.p2, isOffline)
+				s.do(apply(set(prod, "v", "v2")))
+				s.do(apply(set(prod, "v", "v3")))
+				s.expectStopped(id, untriedReason)
+
+				s.reconnect(s.p2)
+				s.forget()
+				s.do(back)
+				s.do(apply())
+				s.expectFile("web", "T1 v3 w2", s.prodHosts()...)
+				s.expectState(s.successorOf(id), model.RolloutSucceeded)
+				s.expectStatus(s.p2, model.InSync)
+				if !isOffline {
+					s.expectNever(bad, s.p2)
+				}
+			})
+		}
+	}
+}
+
+func TestSparedHostDoesNotVouchForAPromotion(t *testing.T) {
+	for name, spare := range map[string]func(*shop){
+		"host setting":        func(s *shop) { s.do(apply(set(s.s1.path(), "v", "v1"))) },
+		"environment setting": func(s *shop) { s.do(apply(set(staging, "v", "v1"))) },
+		"with another edit":   func(s *shop) { s.do(apply(set(s.s1.path(), "v", "v1"), set(org, "w", "w2"))) },
+		"lost role":           func(s *shop) { s.do(apply(setTier(s.s1, "none"))) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newStagedShop(t)
+			failed := s.commit(apply(set(org, "v", bad)))
+			spare(s)
+			s.expectConflict(promote(prod), fmt.Sprintf("revision %d has failed on Staging/s1", failed))
+			s.expectConflict(promote(prod).with("batch=1"), fmt.Sprint("--override ", failed))
+
+			s.do(apply(set(org, "v", "v2"), set(org, "w", "w3")))
+			s.do(promote(prod))
+			s.expectFile("web", "T1 v2 w3", s.prodHosts()...)
+		})
+	}
+}
+
+func TestValueThatFailedInStagingIsPromotedOncePassedOrOverridden(t *testing.T) {
+	for _, way := range []string{"same host", "other host", "override"} {
+		t.Run(way, func(t *testing.T) {
+			s := newStagedShop(t)
+			s.failOnce(s.s1, apply(set(org, "v", "v2")))
+			failed := s.newestRevision()
+			s.do(apply(set(s.s1.path(), "v", "v1")))
+			promotion := promote(prod)
+			s.expectConflict(promotion, "has failed on Staging/s1")
+
+			switch way {
+			case "same host":
+				s.do(apply(unset(s.s1.path(), "v")))
+			case "other host":
+				s.addHost("Staging", "s2", "web")
+				s.settle()
+			default:
+				promotion = promotion.with(override(failed))
+			}
+
+			s.do(promotion)
+			s.expectFile("web", "T1 v2 w1", s.prodHosts()...)
+		})
+	}
+}
+
+func TestCorrectionThatStagingHasTriedIsPromoted(t *testing.T) {
+	for want, correction := range map[string]request{
+		"T2 w2":    setTemplate("web", "T2 ${w}"),
+		"T1 v1 w2": set(org, "v", "v1"),
+		"T1 v2 w2": set(rolePath("web"), "v", "v2"),
+	} {
+		t.Run(want, func(t *testing.T) {
+			s := newStagedShop(t)
+			s.do(apply(set(org, "v", bad), set(org, "w", "w2")))
+			corrected := s.commit(apply(correction))
+			s.do(apply(set(org, "w", "w3")))
+			s.do(promote(prod).with(fmt.Sprint("to=", corrected)))
+			s.expectFile("web", want, s.prodHosts()...)
+		})
+	}
+}
