@@ -72,21 +72,22 @@ func setbackReason(old *model.AdvisoryRow, s vuln.Snapshot) string {
 // included even if no host runs them.
 func HostsByRelease(r state.Reader) map[vuln.Release]int {
 	counts := map[vuln.Release]int{}
-	for _, row := range List(r) {
-		counts[vuln.Release(row.Release)] = 0
-	}
 
-	// The guard would take the end of a request for a bug, and then hide the host from the leader too. So only the
-	// reads of the agents end with the request.
+	// The guard would take the end of a request for a bug, and then hide the host from the leader too.
 	detached := state.Committed(r).Detached()
-	for _, id := range state.Keys[model.Agent](r, model.AllAgents) {
-		agent, _ := state.Get[model.Agent](r, id)
+	for _, agent := range state.List[model.Agent](r, model.AllAgents) {
 		detached.Guard().Visit("find release", agent.HostID, func() {
 			facts := inventory.FactsOf(detached, agent.HostID)
 			if release, ok := vuln.ReleaseOf(facts["os"], facts["osVersion"]); ok {
 				counts[release]++
 			}
 		})
+	}
+
+	for _, row := range List(r) {
+		if _, ok := counts[vuln.Release(row.Release)]; !ok {
+			counts[vuln.Release(row.Release)] = 0
+		}
 	}
 
 	return counts
