@@ -142,6 +142,7 @@ func TestHostThatAConditionHasSparedDoesNotVouchForOthers(t *testing.T) {
 	const condition = "_host.name != 'p1' && _host.name != 'p2'"
 	for name, edit := range map[string]request{
 		"template": setTemplate("web", "T1 <#if "+condition+">${v}<#else>v1</#if> ${w}"),
+		"new file": setTemplate("web", "T3 <#if "+condition+">${v}</#if> ${_host.name}"),
 		"when":     {"PUT", org + "/applications/web/files/conf", object{"when": "${" + condition + "}"}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -152,6 +153,14 @@ func TestHostThatAConditionHasSparedDoesNotVouchForOthers(t *testing.T) {
 			s.expectUntouched(s.s1)
 		})
 	}
+}
+
+func TestHostThatHasNotReadAReferenceDoesNotVouchForItsValue(t *testing.T) {
+	s := newShop(t)
+	s.do(apply(set(org, "release", "v1"), setValue(org, "v", reference("release"))))
+	id := s.do(apply(set(org, "release", bad), setTemplate("web", "T3 ${v}")).with("canary=p1"))
+	s.do(apply(setTemplate("web", "T2 <#if _host.name != 'p1' && _host.name != 'p2'>${v}</#if>")))
+	s.expectLastWaves(id, "p1", "p2", "p3")
 }
 
 // addCache adds an application that reads v, for the hosts of the tier cache, and moves machines to that tier.

@@ -2,6 +2,8 @@ package revisions
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -63,6 +65,25 @@ func TestSparedHostDoesNotVouchForAPromotion(t *testing.T) {
 	}
 }
 
+func TestLargePromotionIsRefusedAlthoughMostHostsHaveTheirOwnValue(t *testing.T) {
+	s := newStagedShop(t)
+	hosts := s.prodHosts()
+	for i := range 9 {
+		hosts = append(hosts, s.enroll("Prod", fmt.Sprint("q", i), model.Labels{"tier": "web"}))
+	}
+
+	// Only the last of more hosts than a sample has would receive the value.
+	slices.SortFunc(hosts, func(a, b *machine) int { return strings.Compare(a.hostID, b.hostID) })
+	for _, m := range hosts[:len(hosts)-1] {
+		s.start(set(m.path(), "v", "v1"))
+	}
+
+	s.do(apply(set(org, "v", bad)))
+	s.do(apply(set(s.s1.path(), "v", "v1")))
+	s.deferPlans = true
+	s.expectConflict(promote(prod), "has failed on Staging/s1")
+}
+
 func TestValueThatFailedInStagingIsPromotedOncePassedOrOverridden(t *testing.T) {
 	for _, way := range []string{"same host", "other host", "override"} {
 		t.Run(way, func(t *testing.T) {
@@ -102,6 +123,27 @@ func TestCorrectionThatStagingHasTriedIsPromoted(t *testing.T) {
 			s.do(apply(set(org, "w", "w3")))
 			s.do(promote(prod).with(fmt.Sprint("to=", corrected)))
 			s.expectFile("web", want, s.prodHosts()...)
+		})
+	}
+}
+
+func TestPromotionDoesNotBlameAValueThatStagingHasPassedAndLost(t *testing.T) {
+	for name, history := range map[string]func(*shop){
+		"before the failure": func(s *shop) {
+			s.do(apply(set(org, "w", "w2")))
+			s.failOnce(s.s1, apply(set(org, "v", "v2")))
+		},
+		"on another host": func(s *shop) {
+			s.addHost("Staging", "s2", "web")
+			s.failOnce(s.s1, apply(set(org, "v", "v2"), set(org, "w", "w2")))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newStagedShop(t)
+			history(s)
+			s.do(apply(set(staging, "w", "w3")))
+			s.do(promote(prod))
+			s.expectFile("web", "T1 v2 w2", s.prodHosts()...)
 		})
 	}
 }

@@ -228,7 +228,10 @@ func (o *oracle) withholdsFailedValue(id string) bool {
 			return h.State == model.RolloutSucceeded && f.value != "" && !m.hasFailed && f.isIn(filesOf(m))
 		}
 		awaits := func(h model.RolloutHost) bool {
-			return h.State == model.RolloutPending && !f.isIn(o.sent[h.Host]) && o.shouldHave(o.machine(h.Host), f)
+			// An action writes its value only in each host's turn.
+			isSetByAction := o.selections[id] != nil && f.value != "" && o.selections[id].token == f.value
+			isDue := isSetByAction || o.shouldHave(o.machine(h.Host), f)
+			return h.State == model.RolloutPending && !f.isIn(o.sent[h.Host]) && isDue
 		}
 
 		isDesired := slices.ContainsFunc(hosts, awaits) || o.awaitsNewHosts(o.tracked(id), f)

@@ -2,12 +2,14 @@ package plan
 
 import (
 	"maps"
+	"slices"
 
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/freemarker"
 )
 
 // Values is a manifest in a form that can be compared between hosts. The zero value stands for an application that is
@@ -84,6 +86,37 @@ func InheritedValues(tx *state.Tx, view revision.View) (HostValues, error) {
 	}
 
 	return values, nil
+}
+
+// VariablesRead renders an application for a view's host, and returns the variables that its files and entries have
+// read. Unlike a manifest, it omits the ones that a condition has skipped.
+func VariablesRead(view revision.View, appID string) freemarker.Uses {
+	p := plannerOf(view, appID)
+	if p == nil || p.failed != nil {
+		return freemarker.Uses{}
+	}
+
+	p.applyAll()
+	read := addUses(freemarker.Uses{}, p.renderer().readVariables)
+
+	// Reading a setting also reads the settings that it refers to.
+	target, _ := TargetOf(view, view.HostID())
+	in, isPlanned := target.find(appID)
+	if !isPlanned {
+		return read
+	}
+
+	settings := state.MustDecode[manifest](view, p.host.OrgID, in.Manifest).Settings
+	for queue := slices.Collect(maps.Keys(read.Names)); len(queue) > 0; queue = queue[1:] {
+		for _, key := range settings[queue[0]].References {
+			if !read.Names[key] {
+				read.Names[key] = true
+				queue = append(queue, key)
+			}
+		}
+	}
+
+	return read
 }
 
 func (m *manifest) values() Values {

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/freemarker"
 )
 
 // A host vouches only for the values that it has tried. This file compares what hosts have failed, what hosts have
@@ -56,6 +57,7 @@ type witness struct {
 	row     *model.RolloutHostRow
 	values  func() plan.HostValues // what it has passed, or nil if that is unknown
 	applied func() resourceSet
+	reads   readsFunc
 }
 
 // prospect is what a turn would do to a host.
@@ -63,6 +65,22 @@ type prospect struct {
 	// from is nil for an action that edits nothing, such as a restart. It can put any of the host's values into effect.
 	from, to plan.HostValues
 	applied  resourceSet
+	reads    readsFunc
+}
+
+// readsFunc reports whether rendering an application for one host reads a setting.
+type readsFunc func(appID, key string) bool
+
+// newReadsFunc returns a readsFunc that renders each application at most once.
+func newReadsFunc(render func(appID string) freemarker.Uses) readsFunc {
+	byApp := map[string]freemarker.Uses{}
+	return func(appID, key string) bool {
+		if _, ok := byApp[appID]; !ok {
+			byApp[appID] = render(appID)
+		}
+
+		return byApp[appID].Reads(key)
+	}
 }
 
 // declaredResource identifies a resource of an application on any host.
@@ -147,7 +165,10 @@ func (e *evidence) addWitnesses(rows []*model.RolloutHostRow) {
 		case row.State == model.RolloutSucceeded || row.PassedWith != "":
 			values := sync.OnceValue(func() plan.HostValues { return passedValues(e.r, row) })
 			applied := sync.OnceValue(func() resourceSet { return appliedBy(e.r, agents.ChangesOf(e.r, row)) })
-			e.witnesses[row.HostID] = &witness{row: row, values: values, applied: applied}
+			reads := newReadsFunc(func(appID string) freemarker.Uses {
+				return plan.VariablesRead(revision.ViewOf(e.r, row.HostID), appID)
+			})
+			e.witnesses[row.HostID] = &witness{row: row, values: values, applied: applied, reads: reads}
 		case row.Wave > 0:
 			delete(e.witnesses, row.HostID)
 		}
@@ -333,10 +354,16 @@ func (e *evidence) isVouchedFor(f failure, next prospect, appID string) bool {
 }
 
 // wasSpared reports whether the witness's turn left out a resource of an application that both a failed turn and the
-// next one apply. A condition on its name or facts can have that effect.
+// next one apply, or a failed setting that the next one reads. A condition on its name or facts can have that effect.
 func (w *witness) wasSpared(f failure, next prospect, appID string) bool {
 	for resource := range next.applied {
 		if resource.appID == appID && f.applied[resource] && !w.applied()[resource] {
+			return true
+		}
+	}
+
+	for key, value := range next.to[appID].Settings {
+		if f.hasFailedSetting(value) && !w.reads(appID, key) && next.reads(appID, key) {
 			return true
 		}
 	}
@@ -408,17 +435,30 @@ func (s status) foresee(r state.Reader, hostID string) (next prospect, err error
 		next.from = plan.LoadValues(r, s.OrgID, agents.Baseline(r, hostID))
 	}
 
-	err = state.DryRun(state.Committed(r), s.Actor).Try(func(tx *state.Tx) error {
+	// Few verdicts depend on this, and hosts can't share the rendering.
+	next.reads = newReadsFunc(func(appID string) freemarker.Uses {
+		read := freemarker.Uses{Any: true} // the cautious answer if the dry run fails
+		_ = s.inspectTurn(r, hostID, func(tx *state.Tx) { read = plan.VariablesRead(revision.ViewOf(tx, hostID), appID) })
+		return read
+	})
+
+	err = s.inspectTurn(r, hostID, func(tx *state.Tx) {
+		next.to = targetValues(tx, s.OrgID, hostID)
+		next.applied = appliedBy(tx, state.List[model.Change](tx, model.OpenChangesOf(hostID)))
+	})
+	return next, err
+}
+
+// inspectTurn calls inspect in a dry run in which a host has taken its turn.
+func (s status) inspectTurn(r state.Reader, hostID string, inspect func(*state.Tx)) error {
+	return state.DryRun(state.Committed(r), s.Actor).Try(func(tx *state.Tx) error {
 		if err := s.moveTarget(tx, hostID); err != nil {
 			return err
 		}
 
-		target, _ := plan.TargetOf(tx, hostID)
-		next.to = target.Values(tx, s.OrgID)
-		next.applied = appliedBy(tx, state.List[model.Change](tx, model.OpenChangesOf(hostID)))
+		inspect(tx)
 		return nil
 	})
-	return next, err
 }
 
 // moveTarget changes a host's target in a dry run as its turn would.

@@ -4,26 +4,62 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
+
+// A promotion can deliver weeks of revisions, and only the present values of its source's hosts are known. Most values
+// with which a host has once failed are harmless, so this file blames only what the failed revision has written.
+
+// failedValue is the version or a setting of an application, with which a revision has failed on a host.
+type failedValue struct {
+	revision int
+	hostName string
+	appID    string
+	key      string // of the setting, or "" for the version
+	values   plan.Values
+}
+
+func (f failedValue) isIn(host plan.HostValues) bool {
+	if f.key == "" {
+		return host[f.appID].Version == f.values.Version
+	}
+
+	return host[f.appID].Settings[f.key].Equal(f.values.Settings[f.key])
+}
+
+// source returns the row from which the value comes.
+func (f failedValue) source() state.RowName {
+	if f.key == "" {
+		return state.RowName{Table: (*model.ApplicationRow)(nil).Table(), Key: f.appID}
+	}
+
+	return f.values.Settings[f.key].Source
+}
+
+// isFollowedBy reports whether a host takes its value from the same row, whatever that row has now.
+func (f failedValue) isFollowedBy(host plan.HostValues) bool {
+	values, isInstalled := host[f.appID]
+	return isInstalled && (f.key == "" || values.Settings[f.key].Source == f.source())
+}
 
 // checkVouched returns a Conflict error if the promotion s brings a host of env a value that has failed in the source
 // environment, and that no host there has passed. It ignores the failures of the revisions in override.
 func (s status) checkVouched(tx *state.Tx, env *model.EnvironmentRow, p revision.Promotion, override []int) error {
 	r := tx.Before()
 	source := revision.SourceEnvironment(r, model.TrackID(env.ID))
-	e, numbers := sourceEvidence(r, source, p, override)
-	if !e.hasDoubts() {
+	failed := withoutPassed(r, source, failedValuesOf(r, source, p, override), p.Remaining)
+	if len(failed) == 0 {
 		return nil
 	}
 
-	for _, hostID := range s.sampleOf(tx.Untracked(), env) {
+	for _, hostID := range s.sampleOf(tx.Untracked(), env, failed) {
 		var to plan.HostValues
 		err := tx.RunAndDiscard(func() error {
 			if err := s.moveTarget(tx, hostID); err != nil {
@@ -38,12 +74,11 @@ func (s status) checkVouched(tx *state.Tx, env *model.EnvironmentRow, p revision
 		}
 
 		from := targetValues(r, s.OrgID, hostID)
-		for _, f := range e.failures {
-			if e.repeats(f, from, to) {
-				number := numbers[f.row.Rollout]
+		for _, f := range failed {
+			if f.isIn(to) && !f.isIn(from) {
 				return model.Errorf(model.Conflict, "revision %d has failed on %s/%s, which is gone or has other values now, "+
 					"and no host has passed it: correct or revert it. To promote it anyway, add --override %[1]d",
-					number, source.Name, f.row.Name).Overridable(number)
+					f.revision, source.Name, f.hostName).Overridable(f.revision)
 			}
 		}
 	}
@@ -56,12 +91,12 @@ func targetValues(r state.Reader, orgID, hostID string) plan.HostValues {
 	return target.Values(r, orgID)
 }
 
-// maxSampled is how many hosts with the same roles stand for the others in a large promotion.
+// maxSampled is how many similar hosts stand for the others in a large promotion.
 const maxSampled = 10
 
 // sampleOf returns the IDs of the hosts that a promotion changes in env. If they were too many to plan in the request,
-// it returns some hosts for each combination of roles.
-func (s status) sampleOf(r state.Reader, env *model.EnvironmentRow) (ids []string) {
+// it returns some hosts for each combination of roles, and of the failed settings that hosts override.
+func (s status) sampleOf(r state.Reader, env *model.EnvironmentRow, failed []failedValue) (ids []string) {
 	if !s.planning {
 		for _, row := range s.rows {
 			ids = append(ids, row.HostID)
@@ -72,9 +107,16 @@ func (s status) sampleOf(r state.Reader, env *model.EnvironmentRow) (ids []strin
 
 	count := map[string]int{}
 	for _, id := range state.Keys[model.HostRow](r, model.ObjectsOf(env.ID)) {
-		roles := strings.Join(lookup.Membership(r, id).Roles, " ")
-		if count[roles] < maxSampled {
-			count[roles]++
+		traits := slices.Clone(lookup.Membership(r, id).Roles)
+		for _, setting := range state.List[model.SettingRow](r, model.SettingsOf(id)) {
+			_, key := model.SplitKey(setting.Name)
+			if slices.ContainsFunc(failed, func(f failedValue) bool { return f.key == key }) {
+				traits = append(traits, setting.Name)
+			}
+		}
+
+		if kind := strings.Join(traits, " "); count[kind] < maxSampled {
+			count[kind]++
 			ids = append(ids, id)
 		}
 	}
@@ -82,76 +124,101 @@ func (s status) sampleOf(r state.Reader, env *model.EnvironmentRow) (ids []strin
 	return ids
 }
 
-// sourceEvidence returns the failures of a promotion's revisions in its source, with the hosts there as witnesses.
-// numbers has the revision that answers for each rollout, by the rollout's key.
-func sourceEvidence(
+// failedValuesOf returns the values with which the revisions of a promotion have failed in its source.
+func failedValuesOf(
 	r state.Reader, source *model.EnvironmentRow, p revision.Promotion, override []int,
-) (e *evidence, numbers map[string]int) {
-	e = &evidence{r: r, witnesses: map[string]*witness{}}
-	for _, host := range lookup.All[model.HostRow](r, source.ID) {
-		if !host.Observed {
-			row := &model.RolloutHostRow{OrgID: host.OrgID, HostID: host.ID}
-			values := sync.OnceValue(func() plan.HostValues { return passedValues(r, row) })
-			e.witnesses[host.ID] = &witness{row: row, values: values}
-		}
-	}
-
-	numbers = map[string]int{}
+) (failed []failedValue) {
+	isSeen := map[string]bool{}
 	index := revision.NewIndex(r, source.OrgID)
 	for _, rev := range slices.Backward(p.Promotes) {
 		last, ok := state.Get[model.RolloutRow](r, model.RolloutKey(rev.OrgID, rev.Rollout))
-		if !ok || numbers[last.Key()] != 0 {
+		if !ok || isSeen[last.ID] {
 			continue
 		}
 
 		number := index.Number(rev.ID)
-		counts := func(row *model.RolloutHostRow) bool {
-			return row.EnvID == source.ID && !slices.Contains(override, number)
-		}
 		for _, ro := range load(r, last).lineage(r) {
-			numbers[ro.Key()] = number
-			for _, row := range ro.where(counts) {
-				e.addSourceFailures(row, p.Remaining)
+			isSeen[ro.ID] = true
+			if !slices.Contains(override, number) {
+				failed = append(failed, ro.failedValuesIn(r, source, number, p.Promotes)...)
 			}
 		}
 	}
 
-	return e, numbers
+	return failed
 }
 
-// addSourceFailures adds the failed attempts of a host, unless a retry has passed with the same values.
-func (e *evidence) addSourceFailures(row *model.RolloutHostRow, later []*model.RevisionRow) {
+// failedValuesIn returns the values that a rollout has brought to the hosts of env on which it has failed. promoted has
+// the revisions that may be blamed, and number is the one that answers for them.
+func (s status) failedValuesIn(
+	r state.Reader, env *model.EnvironmentRow, number int, promoted []*model.RevisionRow,
+) (failed []failedValue) {
+	own := slicesx.Filter(promoted, func(rev *model.RevisionRow) bool { return slices.Contains(s.Revisions, rev.ID) })
+	rows := s.where(func(row *model.RolloutHostRow) bool { return row.EnvID == env.ID })
+	for _, row := range rows {
+		for _, f := range valuesFailedBy(r, row) {
+			installs := func(change *model.Change) bool { return slices.Contains(change.Installs, f.appID) }
+			isNew := isWrittenBy(r, own, f.source()) || (f.key == "" && slices.ContainsFunc(agents.ChangesOf(r, row), installs))
+			hasPassed := func(other *model.RolloutHostRow) bool { return f.wasPassedBy(r, other) }
+			if isNew && !slices.ContainsFunc(rows, hasPassed) {
+				f.revision = number
+				failed = append(failed, f)
+			}
+		}
+	}
+
+	return failed
+}
+
+// valuesFailedBy returns all values of the applications that were part of a host's failed attempts.
+func valuesFailedBy(r state.Reader, row *model.RolloutHostRow) (failed []failedValue) {
 	for _, digest := range row.FailedWith {
-		f := failure{row: row, values: plan.LoadValues(e.r, row.OrgID, digest)}
-		changed := changedApplications(e.r, row) // empty if the changes were deleted
-		for _, appID := range differingApplications(f.values, plan.LoadValues(e.r, row.OrgID, row.PassedWith)) {
-			if values, ok := f.values[appID]; ok && (changed[appID] || len(changed) == 0) {
-				f.values[appID] = e.withoutSuperseded(appID, values, later)
-				f.suspects = append(f.suspects, appID)
+		changed := changedApplications(r, row) // empty if the changes were deleted
+		for appID, values := range plan.LoadValues(r, row.OrgID, digest) {
+			if !changed[appID] && len(changed) > 0 {
+				continue
+			}
+
+			for _, key := range slices.AppendSeq([]string{""}, maps.Keys(values.Settings)) {
+				failed = append(failed, failedValue{hostName: row.Name, appID: appID, key: key, values: values})
 			}
 		}
-
-		e.failures = append(e.failures, f)
 	}
+
+	return failed
 }
 
-// withoutSuperseded clears the values that the witnesses lack only because later revisions have replaced them.
-// checkProven refuses a promotion that omits a revision which has repaired a host.
-func (e *evidence) withoutSuperseded(appID string, values plan.Values, later []*model.RevisionRow) plan.Values {
-	isEdited := func(name state.RowName) bool {
-		return slices.ContainsFunc(later, func(rev *model.RevisionRow) bool {
-			return rev.Before != "" && state.MustRowSet(e.r, rev.OrgID, rev.Before).Has(name)
+// wasPassedBy reports whether a host has passed the value in the rollout in which it has failed on some host.
+func (f failedValue) wasPassedBy(r state.Reader, row *model.RolloutHostRow) bool {
+	if row.PassedWith != "" {
+		return f.isIn(plan.LoadValues(r, row.OrgID, row.PassedWith))
+	}
+
+	// An ordinary success records no values.
+	return row.State == model.RolloutSucceeded && changedApplications(r, row)[f.appID]
+}
+
+// withoutPassed removes the values with which a host of env is working now, or would be if later revisions had not
+// replaced them. checkProven refuses a promotion that omits a revision which has repaired a host.
+func withoutPassed(
+	r state.Reader, env *model.EnvironmentRow, failed []failedValue, later []*model.RevisionRow,
+) []failedValue {
+	for _, host := range lookup.All[model.HostRow](r, env.ID) {
+		if host.Observed || len(failed) == 0 {
+			continue
+		}
+
+		passed := passedValues(r, &model.RolloutHostRow{OrgID: host.OrgID, HostID: host.ID})
+		failed = slices.DeleteFunc(failed, func(f failedValue) bool {
+			return f.isIn(passed) || (f.isFollowedBy(passed) && isWrittenBy(r, later, f.source()))
 		})
 	}
 
-	isInstalled := func(w *witness) bool { return e.knows(w, appID) }
-	if isEdited(state.RowName{Table: (*model.ApplicationRow)(nil).Table(), Key: appID}) && e.hasWitness(isInstalled) {
-		values.Version = "superseded" // equal to no version
-	}
+	return failed
+}
 
-	maps.DeleteFunc(values.Settings, func(key string, value plan.Value) bool {
-		reads := func(w *witness) bool { return w.values()[appID].Settings[key].Source == value.Source }
-		return isEdited(value.Source) && e.hasWitness(reads)
+func isWrittenBy(r state.Reader, revisions []*model.RevisionRow, name state.RowName) bool {
+	return slices.ContainsFunc(revisions, func(rev *model.RevisionRow) bool {
+		return rev.Before != "" && state.MustRowSet(r, rev.OrgID, rev.Before).Has(name)
 	})
-	return values
 }
