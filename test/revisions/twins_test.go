@@ -16,11 +16,10 @@ import (
 
 // appVersion is one version of an application in a random history.
 type appVersion struct {
-	generation int // differs after the application was deleted and created again
-	token      string
-	packages   []string
-	reads      []string // the keys in its file
-	handles    []string // the keys that have a handler of their own
+	token    string
+	packages []string
+	reads    []string // the keys in its file
+	handles  []string // the keys that have a handler of their own
 }
 
 // snapshot is what a machine should have at one time.
@@ -148,7 +147,6 @@ func (w *twins) putApp(name string) {
 	if !exists {
 		put = createApplication
 		version.token = w.token("T")
-		version.generation = w.tokens
 	}
 
 	version.packages = w.subset(name+"1", name+"2", "shared")
@@ -298,13 +296,12 @@ func (w *twins) checkHandlers(m *machine, from, to snapshot) {
 	}
 
 	for _, name := range appNames() {
-		old := from.apps[name]
-		current := to.apps[name]
-		stays := old.generation == current.generation
-		expect("install-"+name, !stays && current.generation != 0)
-		expect("uninstall-"+name, !stays && old.generation != 0)
+		old, had := from.apps[name]
+		current, has := to.apps[name]
+		expect("install-"+name, !had && has)
+		expect("uninstall-"+name, had && !has)
 		for _, key := range current.handles {
-			if stays && slices.Contains(old.handles, key) && !w.unsent[key] {
+			if slices.Contains(old.handles, key) && !w.unsent[key] {
 				expect("on-"+key+"-"+name, from.values[key] != to.values[key])
 			}
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -87,6 +88,11 @@ func setWebUnit(text string) request {
 
 func assignToWeb(apps ...string) request { return updateRole("web", webSelector, apps...) }
 
+// recreateWeb is the apply after a git revert of the commit that deleted the application web.
+func recreateWeb() request {
+	return apply(createApplication(application("web")), setTemplate("web", "T1 ${v} ${w}"), assignToWeb("web"))
+}
+
 func TestApplicationThatReturnsIsNotUninstalled(t *testing.T) {
 	for name, restore := range map[string]func(*shop){
 		"apply":  func(s *shop) { s.do(apply(assignToWeb("web"))) },
@@ -99,7 +105,7 @@ func TestApplicationThatReturnsIsNotUninstalled(t *testing.T) {
 		},
 		"deleted and created again": func(s *shop) {
 			s.do(deleteApplication("web"))
-			s.do(apply(createApplication(application("web")), setTemplate("web", "T1 v1 w1"), assignToWeb("web")))
+			s.do(recreateWeb())
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -134,6 +140,87 @@ func TestApplicationThatNeverLeftIsNotInstalledAgain(t *testing.T) {
 			s.expectFile("web", "", s.p1)
 		})
 	}
+}
+
+func TestHostThatMissedTheDeletionOfAnApplicationKeepsIt(t *testing.T) {
+	deletion := apply(assignToWeb(), deleteApplication("web"))
+	for name, miss := range map[string]func(*shop){
+		"behind a failed canary": func(s *shop) {
+			s.failCommandOnce("uninstall-web", deletion.with("canary=p1"))
+			s.do(recreateWeb())
+		},
+		"offline": func(s *shop) { s.whileOffline(s.p2, deletion, recreateWeb()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			miss(s)
+			s.expectFinishedBy(apply())
+			s.expectUntouched(s.p2)
+			s.expectStatus(s.p2, model.InSync)
+
+			s.expectFinishedBy(apply(assignToWeb()))
+			s.expectRuns(s.p2, "uninstall-web", 1)
+			s.expectFile("web", "", s.p2)
+		})
+	}
+}
+
+func TestApplicationThatIsCreatedAgainKeepsItsGeneratedSecret(t *testing.T) {
+	s := newShop(t)
+	app := application("web")
+	app["parameters"] = append(app["parameters"].([]object), object{"key": "pw", "generate": 16})
+	s.do(apply(replaceApplication(app).with("parts=true"), setTemplate("web", "T2 ${pw}")))
+	before := s.p1.files[fileOf("web")]
+
+	s.failCommandOnce("uninstall-web", apply(assignToWeb(), deleteApplication("web")).with("canary=p1"))
+	s.expectFinishedBy(apply(createApplication(app), setTemplate("web", "T2 ${pw}"), assignToWeb("web")))
+	s.expectFile("web", before, s.p1)
+	s.expectUntouched(s.p2)
+}
+
+func TestApplicationThatIsCreatedAgainStillOwesItsHandler(t *testing.T) {
+	s := newShop(t)
+	s.failCommandOnce("reload-web", apply(set(org, "v", "v2")))
+	s.whileOffline(s.p1, apply(assignToWeb(), deleteApplication("web")), recreateWeb())
+	s.expectFinishedBy(apply())
+	s.expectCommands(s.p1, "reload-web")
+}
+
+func TestApplicationThatIsCreatedAgainDuringASkippedRemovalIsNotInstalledAgain(t *testing.T) {
+	s := newShop(t)
+	s.p1.brokenCommand = "uninstall-web"
+	s.start(apply(assignToWeb(), updateRole("base", "*"), deleteApplication("motd")))
+	s.lead()
+	s.dispatch(s.p1)
+
+	s.do(apply(createApplication(application("motd")), setTemplate("motd", "M1"), updateRole("base", "*", "motd")))
+	s.p1.brokenCommand = ""
+	s.expectFinishedBy(apply())
+	s.expectNever("motd", s.p1)
+}
+
+func TestApplicationIsInstalledAgainIfARestoreHasLostItsRemoval(t *testing.T) {
+	s := newShop(t)
+	s.failCommandOnce("uninstall-web", apply(assignToWeb(), updateRole("base", "*")))
+	backup := s.db.Save(t)
+	s.expectFinishedBy(apply())
+	s.expectRuns(s.p1, "uninstall-motd", 1)
+
+	s.db.Restore(t, backup)
+	s.changeLeader()
+	lost := agents.HeldOrder{
+		ID: "lost", ChangeID: "lost", Sequence: 99, Done: true, Total: 1, Steps: []agents.StepOutcome{{OK: true}},
+	}
+	report := agents.SyncState{Epoch: s.db.Local().Epoch(), Highest: lost.Sequence, Orders: []agents.HeldOrder{lost}}
+	for more := true; more; {
+		s.update(func(tx *state.Tx) (err error) {
+			more, err = agents.RecordSyncState(tx, s.p1.name, report)
+			return err
+		})
+	}
+
+	s.do(apply(updateRole("base", "name:p1", "motd")))
+	s.expectRuns(s.p1, "install-motd", 1)
 }
 
 func TestRemovalThatFailedHalfwayContinuesOrIsInstalledAgain(t *testing.T) {
@@ -231,6 +318,21 @@ func TestApplicationThatLeavesOwesNoEarlierNotification(t *testing.T) {
 	s := newShop(t)
 	s.do(apply(setTemplate("web", bad)))
 	successor := webWithScript("reload-web", "new")
+	successor["name"] = "www"
+	s.expectFinishedBy(apply(createApplication(successor), setTemplate("www", "T3"), assignToWeb("www")))
+}
+
+func TestFailingHandlerOfAReplacedApplicationWaitsForTheSuccessor(t *testing.T) {
+	s := newShop(t)
+	app := application("web")
+	app["files"] = append(app["files"].([]object), object{"name": "extra", "path": "/etc/extra", "content": "E1"})
+	app["handlers"] = append(app["handlers"].([]object), object{
+		"on": []string{"file://extra"},
+		"do": []object{{"action": "execute", "resource": "resource://commands/reload-web"}},
+	})
+	s.do(apply(replaceApplication(app).with("parts=true"), setTemplate("web", bad)))
+
+	successor := application("web")
 	successor["name"] = "www"
 	s.expectFinishedBy(apply(createApplication(successor), setTemplate("www", "T3"), assignToWeb("www")))
 }
@@ -357,6 +459,27 @@ func TestFailedRemovalWaitsWhileItsApplicationIsOnItsWayBack(t *testing.T) {
 			back := s.hold(site(assignToWeb("web")))
 			finish(s, control(removal, "retry"), retryChange)
 			s.expectUntouched(s.p1)
+			s.do(control(back, "resume"))
+			s.expectFinishedBy(apply())
+			s.expectNever("uninstall-web", s.p1)
+		})
+	}
+}
+
+func TestQueuedRetryOfARemovalIsDroppedOnceItsApplicationIsOnItsWayBack(t *testing.T) {
+	for motd, edits := range map[string][]request{"M1": nil, "M2": {setTemplate("motd", "M2")}} {
+		t.Run(motd, func(t *testing.T) {
+			s := newShop(t)
+			s.failCommandOnce("uninstall-web", apply(assignToWeb()))
+			s.setOffline(s.p1, true)
+			s.do(s.retryFailure())
+			for _, edit := range edits {
+				s.do(edit)
+			}
+
+			back := s.hold(site(assignToWeb("web")))
+			s.reconnect(s.p1)
+			s.expectFile("motd", motd, s.p1)
 			s.do(control(back, "resume"))
 			s.expectFinishedBy(apply())
 			s.expectNever("uninstall-web", s.p1)

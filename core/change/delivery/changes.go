@@ -455,7 +455,7 @@ func SetRetryTime(tx *state.Tx, change *model.Change, at time.Time) error {
 // up on all writes. It returns nil if the desired state no longer matches the change.
 func QueueAutoRetry(tx *state.Tx, host *model.HostRow, old *model.Change) (*model.Change, error) {
 	draft, ok := plan.AutoRetry(revision.ViewOf(tx, host.ID), host, lookup.WithTasks(tx, old))
-	if !ok || slices.ContainsFunc(awaitedApplications(tx, host), old.Removes) {
+	if !ok || removesAwaited(tx, old) {
 		return nil, nil
 	}
 

@@ -39,25 +39,41 @@ func CatchUp(tx *state.Tx, hostID string) error {
 	return p.plan(nil)
 }
 
-// NextOrder is like agents.NextOrder, but first plans the host's unsent configuration change again if a deferred plan
-// has yet to reach it. The host would otherwise run a value that a later revision has already replaced.
+// NextOrder is like agents.NextOrder, but first plans the host's next change again if it is outdated. It may have a
+// value that a deferred plan is about to replace, or disagree with what has become of a failed removal.
 func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) (*model.Order, bool, error) {
 	r := tx.Untracked()
-	first := agents.FirstOpen(r, hostID)
-	mayBeReplanned := first != nil && (first.IsUnsentConfiguration() || first.IsUnsentRetry())
-	if mayBeReplanned && len(document.UpcomingPlans(r, first.OrgID, hostID)) > 0 {
+	first := nextToReplan(r, hostID)
+	if first != nil && len(document.UpcomingPlans(r, first.OrgID, hostID)) > 0 {
 		if err := CatchUp(tx, hostID); err != nil {
 			return nil, false, err
 		}
+
+		first = nextToReplan(r, hostID)
 	}
 
-	if mayBeReplanned && plan.OverlooksFailedRemoval(r, first) {
-		if err := replanUnsent(tx, hostID); err != nil {
+	if first != nil && (plan.OverlooksFailedRemoval(r, first) || removesAwaited(r, first)) {
+		if err := replanUnsent(tx, first); err != nil {
 			return nil, false, err
+		}
+
+		// If nothing is left of it, the change behind it needs the same check.
+		if _, exists := state.Get[model.Change](tx, first.ID); !exists {
+			return NextOrder(tx, hostID, id, term, ttl)
 		}
 	}
 
 	return agents.NextOrder(tx, hostID, id, term, ttl)
+}
+
+// nextToReplan returns a host's first open change if that can still be planned again, or nil.
+func nextToReplan(r state.Reader, hostID string) *model.Change {
+	first := agents.FirstOpen(r, hostID)
+	if first == nil || (!first.IsUnsentConfiguration() && !first.IsUnsentRetry()) {
+		return nil
+	}
+
+	return first
 }
 
 // plan plans the host's deferred moves together with own, which may be nil.

@@ -178,19 +178,19 @@ func (p *hostPlanner) replaceUnsent(
 	return p.refreshActions(change.OrderNum, was, t.View)
 }
 
-// replanUnsent plans a host's unsent configuration change again, although its view has not moved.
-func replanUnsent(tx *state.Tx, hostID string) error {
-	unsent := unsentConfiguration(tx, hostID)
-	if len(unsent) == 0 {
-		return nil
+// replanUnsent plans a host's first unsent configuration change or retry again, although its view has not moved.
+func replanUnsent(tx *state.Tx, change *model.Change) error {
+	host, _ := state.Get[model.HostRow](tx, change.HostID) // it has changes
+	target, _ := plan.TargetOf(tx, host.ID)
+	t := plan.Transition{View: revision.ViewOf(tx, host.ID), Host: host, From: target, To: target}
+	unsent := editOpenChanges(tx, host.ID, func(open *model.Change) bool { return open.ID == change.ID })
+	if change.IsUnsentConfiguration() {
+		t.From = plan.LoadTarget(tx, host.OrgID, change.From)
+		unsent = unsentConfiguration(tx, host.ID)
 	}
 
-	host, _ := state.Get[model.HostRow](tx, hostID) // it has changes
-	view := revision.ViewOf(tx, hostID)
-	t := plan.Transition{View: view, Host: host, From: plan.LoadTarget(tx, host.OrgID, unsent[0].From)}
-	t.To, _ = plan.TargetOf(tx, hostID)
-	p := hostPlanner{tx: tx, hostID: hostID, host: host}
-	return p.replaceUnsent(unsent, &t, nil, view)
+	p := hostPlanner{tx: tx, hostID: host.ID, host: host}
+	return p.replaceUnsent(unsent, &t, nil, t.View)
 }
 
 // planConfiguration gives a new or unsent change the tasks of a transition. Without any, it leaves no change.

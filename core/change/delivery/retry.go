@@ -122,12 +122,18 @@ func awaitedApplications(r state.Reader, host *model.HostRow) (appIDs []string) 
 	}
 
 	for _, removal := range plan.DueRemovals(view, host.ID) {
-		if plan.IsAmong(head, host, removal, assigned) {
+		if slices.Contains(assigned, removal.AppID) {
 			appIDs = append(appIDs, removal.AppID)
 		}
 	}
 
 	return appIDs
+}
+
+// removesAwaited reports whether a change uninstalls one of the awaitedApplications of its host.
+func removesAwaited(r state.Reader, change *model.Change) bool {
+	host, _ := state.Get[model.HostRow](r, change.HostID) // its changes are deleted with it
+	return len(change.Removals) > 0 && slices.ContainsFunc(awaitedApplications(r, host), change.Removes)
 }
 
 // checkRemovals returns a Conflict error if a retry would uninstall one of the awaitedApplications.

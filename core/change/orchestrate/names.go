@@ -54,11 +54,11 @@ func checkNameFree(tx *state.Tx, o object) error {
 	return model.NameTaken(t.Title, base.Name)
 }
 
-// newSharedObject returns the base of a new application, role or host group. If another track already has an object
+// newSharedObject returns the base of a new application, role or host group. If hosts may already know an object
 // with that name, the new one is another version of it.
 func newSharedObject(tx *state.Tx, row state.Row, orgID, name string) model.Object {
 	object := model.NewObject(orgID, orgID, name)
-	if id := revision.IDInOtherTrack(tx, orgID, row.Table(), name); id != "" {
+	if id := revision.FormerID(tx, orgID, row.Table(), name); id != "" {
 		object.ID = id
 	}
 

@@ -37,6 +37,7 @@ func (t *Transition) Diff() Draft {
 
 	draft := Draft{Finishes: t.Finish}
 	draft.join(t.withUnfinished(edited, work))
+	draft = t.withSuccessorsFirst(draft)
 	for _, change := range work.changes {
 		draft.Retries = append(draft.Retries, change.ID)
 	}

@@ -92,7 +92,7 @@ func (t *Transition) suspectsOf(change *model.Change) []string {
 		return t.leftUnfinishedBy(change)
 	}
 
-	return []string{t.ownerOf(FailedTask(change))}
+	return []string{FailedTask(change).AppID}
 }
 
 // leftUnfinishedBy returns the IDs of the applications in which a change has left a failure or a due handler that no
@@ -105,7 +105,7 @@ func (t *Transition) leftUnfinishedBy(change *model.Change) (appIDs []string) {
 
 	for i := range change.Tasks {
 		if task := &change.Tasks[i]; task.AppID != "" && task.Status() == model.TaskError && isOpen(task) {
-			appIDs = append(appIDs, t.ownerOf(task))
+			appIDs = append(appIDs, task.AppID)
 		}
 	}
 
@@ -129,11 +129,6 @@ func (t *Transition) isStillFailing(change *model.Change) func(*model.Task) bool
 
 	failures := HostFailures(t.View, t.Host.ID)
 	return func(task *model.Task) bool { return counts[failures.Of(task).Change] }
-}
-
-// ownerOf returns the ID of the application that answers for an earlier task now.
-func (t *Transition) ownerOf(task *model.Task) string {
-	return cmp.Or(t.To.heirOf(t.View, task.AppID, task.Origin.Application), task.AppID)
 }
 
 // withUnfinished returns parts with a new plan for each unfinished application, in the order in which they run.

@@ -87,32 +87,10 @@ func DueRemovals(r state.Reader, hostID string) []model.Removal {
 // RemovalsStillDue is like DueRemovals, for a record that is being edited.
 func RemovalsStillDue(r state.Reader, applied *model.AppliedRow) []model.Removal {
 	return slicesx.Filter(applied.Removals, func(removal model.Removal) bool {
-		host, _ := state.Get[model.HostRow](r, applied.HostID) // its record is deleted with it
-		target, _ := TargetOf(r, host.ID)
-		name := loadRecording(r, host, removal.AppID, removal.Manifest).app.Name
-		return target.heirOf(r, removal.AppID, name) == ""
+		target, _ := TargetOf(r, applied.HostID)
+		_, hasReturned := target.find(removal.AppID)
+		return !hasReturned
 	})
-}
-
-// heirOf returns the ID under which the target has an application, or "". An application that was deleted and created
-// again has a new ID, and is found by its name.
-func (t Target) heirOf(r state.Reader, appID, name string) string {
-	if _, ok := t.find(appID); ok {
-		return appID
-	}
-
-	if _, exists := state.Get[model.ApplicationRow](r, appID); exists {
-		return ""
-	}
-
-	heir, _ := slicesx.Find(t, func(in TargetEntry) bool { return lookup.ApplicationName(r, in.AppID) == name })
-	return heir.AppID
-}
-
-// IsAmong reports whether the application of a removal, or its namesake, is among some applications of r.
-func IsAmong(r state.Reader, host *model.HostRow, removal model.Removal, appIDs []string) bool {
-	target := Target(slicesx.Map(appIDs, func(id string) TargetEntry { return TargetEntry{AppID: id} }))
-	return target.heirOf(r, removal.AppID, loadRecording(r, host, removal.AppID, removal.Manifest).app.Name) != ""
 }
 
 // withReturning returns the transition with a baseline that has the applications that return before their removal has
@@ -121,9 +99,10 @@ func (t *Transition) withReturning() *Transition {
 	next := *t
 	applied := appliedRow(t.View, t.Host.ID)
 	for _, removal := range applied.Removals {
-		appID := t.To.heirOf(t.View, removal.AppID, t.load(removal.AppID, removal.Manifest).app.Name)
-		_, wasSent := next.From.find(appID)
-		if appID == "" || wasSent || !isIntact(t.View, applied, removal) {
+		appID := removal.AppID
+		_, isWanted := t.To.find(appID)
+		_, wasSent := t.From.find(appID)
+		if !isWanted || wasSent || !isIntact(t.View, applied, removal) {
 			continue
 		}
 
@@ -175,6 +154,27 @@ func predecessorsOf(r state.Reader, hostID string, parts []part) (appIDs []strin
 	}
 
 	return appIDs
+}
+
+// withSuccessorsFirst moves the failing handlers of the applications that are being replaced to the end of a draft.
+// Removing a file notifies them again, while the file that breaks them stays until the successor has corrected it.
+func (t *Transition) withSuccessorsFirst(draft Draft) Draft {
+	if len(draft.Removals) == 0 || len(draft.Installs) == 0 {
+		return draft
+	}
+
+	lastApplied := LastApplied(revision.Untracked(t.View), t.Host.ID)
+	isReplaced := map[string]bool{}
+	for _, task := range draft.Tasks {
+		if last := lastApplied(&task); last != nil && slices.Contains(draft.Installs, task.AppID) {
+			isReplaced[last.AppID] = indexOfRemoval(draft.Removals, last.AppID) >= 0
+		}
+	}
+
+	failures := HostFailures(t.View, t.Host.ID)
+	return draft.withFirst(func(task *model.Task) bool {
+		return !task.IfNotified || !isReplaced[task.AppID] || !failures.Has(task)
+	})
 }
 
 // RemovalsAfter returns a host's failed removals after a change has ended, or was deleted before it was sent. Results

@@ -274,26 +274,6 @@ func SwitchTrack(tx *state.Tx, earlier state.Reader, host *model.HostRow) ([]sta
 	return names, state.Put(tx, position)
 }
 
-// IDInOtherTrack returns the ID of an object with a name that the transaction's state lacks, but another track has. It
-// returns "" if there is none. If a hotfix and a later merge both create an application, it must be the same one, or
-// the promotion would uninstall the first and install the second.
-func IDInOtherTrack(tx *state.Tx, orgID, table, name string) string {
-	tracks := TrackIDs(tx, orgID)
-	if len(tracks) == 1 {
-		return ""
-	}
-
-	for _, track := range tracks {
-		for _, id := range state.RowKeys(Head(tx.Before(), track), table, model.ObjectNamed(orgID, name)) {
-			if !exists(tx, table, id) {
-				return id
-			}
-		}
-	}
-
-	return ""
-}
-
 // CheckOut writes the head of a track to the tables, so that ordinary requests can edit it. Use it only inside
 // Tx.Scratch.
 func CheckOut(tx *state.Tx, track model.TrackID) error {

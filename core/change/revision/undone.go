@@ -90,17 +90,22 @@ func newReturning(undone *model.RevisionRow, number int, restored []string) Retu
 func restoredParts(
 	r state.Reader, diff, undone Diff, created map[string]state.RowName, search *lineSearch,
 ) (restored []string, edits int) {
-	// An object that is created again has a new ID, and so have its settings and installations.
+	// An object that is created again may have a new ID, and so may its settings and installations.
 	newNames := map[state.RowName]state.RowName{}
 	var idPairs []string
+	var again recreation
 	for _, name := range undone.Names() {
 		if !diff.Before.Has(name) && len(created) > 0 {
 			newNames[name] = created[undone.Describe(r, name)]
 			idPairs = append(idPairs, name.Key, cmp.Or(newNames[name].Key, name.Key))
 		}
+
+		if name.Table == tableApplication && diff.Before.Has(name) && diff.Before.Row(r, name) == nil {
+			again.sameIDs = append(again.sameIDs, name.Key)
+		}
 	}
 
-	newIDs := strings.NewReplacer(idPairs...)
+	again.newIDs = strings.NewReplacer(idPairs...)
 	for _, undoneName := range undone.Names() {
 		name := cmp.Or(newNames[undoneName], undoneName)
 		if !diff.Before.Has(name) {
@@ -115,7 +120,7 @@ func restoredParts(
 			bad:     withLiveParts(r, undoneName, undone.After.Row(r, undoneName)),
 		}
 
-		repeated, count := rows.repeatedEdits(r, newIDs, search)
+		repeated, count := rows.repeatedEdits(r, again, search)
 		edits += count
 		for _, what := range repeated {
 			restored = append(restored, what+diff.Describe(r, name))
@@ -123,6 +128,16 @@ func restoredParts(
 	}
 
 	return restored, edits
+}
+
+// recreation identifies the objects that an undone revision has created, and that new writes create again.
+type recreation struct {
+	newIDs  *strings.Replacer // translates the IDs that differ
+	sameIDs []string          // of the applications that keep theirs
+}
+
+func (again recreation) hasSameIDIn(part []byte) bool {
+	return slices.ContainsFunc(again.sameIDs, func(id string) bool { return bytes.Contains(part, []byte(id)) })
 }
 
 // createdRows returns the names of the rows that a diff creates, by their descriptions.
@@ -144,9 +159,9 @@ type rowVersions struct {
 }
 
 // repeatedEdits begins a description of each part of the row that the new writes change as the undone revision did.
-// edits is how many parts that revision has changed. newIDs translates the IDs of objects that are created again.
+// edits is how many parts that revision has changed.
 func (v rowVersions) repeatedEdits(
-	r state.Reader, newIDs *strings.Replacer, search *lineSearch,
+	r state.Reader, again recreation, search *lineSearch,
 ) (repeated []string, edits int) {
 	old := partsOf(r, v.old)
 	current := partsOf(r, v.current)
@@ -173,14 +188,15 @@ func (v rowVersions) repeatedEdits(
 		switch isRestored := bytes.Equal(current[part], bad[part]) && !bytes.Equal(old[part], bad[part]); {
 		case isRestored && current[part] == nil:
 			repeated = append(repeated, "repeat the deletion of "+part)
-		case isRestored:
+		case isRestored && !again.hasSameIDIn(current[part]):
 			repeated = append(repeated, "restore "+part)
 		case isEdited && search.readBytes > maxSearchedBytes:
 			repeated = append(repeated, fmt.Sprintf("possibly restore lines (only %d MiB of files are compared) in %s",
 				maxSearchedBytes>>20, strings.TrimPrefix(part, model.TypeFiles+" ")))
 		case isEdited && search.restoresLines(file):
 			repeated = append(repeated, "restore lines in "+strings.TrimPrefix(part, model.TypeFiles+" "))
-		case old[part] == nil && bad[part] != nil && newIDs.Replace(string(bad[part])) == string(current[part]):
+		case isRestored,
+			old[part] == nil && bad[part] != nil && again.newIDs.Replace(string(bad[part])) == string(current[part]):
 			edits-- // whether this is corrected depends only on the objects that it refers to
 		}
 	}

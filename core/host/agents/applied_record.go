@@ -312,6 +312,12 @@ func markAppliedUnknown(tx *state.Tx, hostID string) error {
 			tasks[i].Fail = "the machine got changes that the restored backup lacks"
 		}
 
+		// Those changes may have finished a removal, so an application that returns must be installed again.
+		a.Removals = slices.Clone(a.Removals)
+		for i := range a.Removals {
+			a.Removals[i].Started = true
+		}
+
 		a.Compare = true
 		a.Catalogs, err = putCatalogs(tx, a.OrgID, tasks)
 		return err
