@@ -212,7 +212,7 @@ const (
 
 	// These two are the handlers for _install and _uninstall.
 	createScript = `echo data >run/APP.data`
-	dropScript   = `test ! -e trouble/removal; : >run/APP.data`
+	dropScript   = `test ! -e trouble/removal; : >run/APP.data; echo NAME >>run/dropped`
 )
 
 func (c config) application(app string) object {
@@ -237,7 +237,7 @@ func (c config) application(app string) object {
 		defaults[key] = "default"
 	}
 
-	script := strings.NewReplacer("APP", app).Replace
+	script := strings.NewReplacer("APP", app, "NAME", c.get(app, "name")).Replace
 	return object{"defaults": defaults, "files": files, "handlers": handlers, "commands": []object{
 		{"name": "create", "run": script(createScript)},
 		{"name": "drop", "run": script(dropScript)},

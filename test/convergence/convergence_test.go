@@ -91,6 +91,7 @@ func TestRandomHistoriesConverge(t *testing.T) {
 				h.undoWithdrawn()
 				s.run()
 				h.settle()
+				h.noteFailures()
 			}
 
 			h.expectNothingToDo()
@@ -135,7 +136,12 @@ func (h *history) randomSteps(seed uint64) []step {
 func (h *history) converge() {
 	h.removeCauses()
 	for _, env := range []string{staging, prod} {
-		if status := h.deliver(env); status != 0 {
+		status := h.deliver(env)
+		for status != 0 && h.acceptUntriedValue() {
+			status = h.deliver(env)
+		}
+
+		if status != 0 {
 			h.t.Fatalf("all causes are fixed, but the command for %s exited with status %d", env, status)
 		}
 	}

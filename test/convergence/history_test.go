@@ -35,6 +35,11 @@ type history struct {
 	isMerged   bool     // the main branch has that hotfix
 	obstacles  []string // directories that make a host fail
 
+	failures   []failure
+	lastOutput string   // of the last command that was to change hosts
+	accepted   []string // the rollouts and revisions about which the person has had to decide
+	overrides  []string // flags for all later promotions
+
 	// The person needs these fields to undo canceled and reverted edits in Git. The oracle doesn't use them.
 	saved     map[string]config // what the server has for each environment
 	revisions map[int]patch     // the edits of each revision
@@ -162,7 +167,7 @@ func (h *history) send(args ...string) int {
 	if status == exitConflict && len(h.withdrawn) > 0 && strings.Contains(out, "--plan") {
 		plan, _ := h.muster(append(args, "--dry-run")...)
 		if id := regexp.MustCompile(`--plan (\S{16,}\w)`).FindStringSubmatch(plan); id != nil {
-			_, status = h.muster(append(args, "--yes", "--plan", id[1])...)
+			out, status = h.muster(append(args, "--yes", "--plan", id[1])...)
 		}
 	}
 
@@ -170,6 +175,7 @@ func (h *history) send(args ...string) int {
 		h.t.Fatalf("muster %s exited with status %d", args[0], status)
 	}
 
+	h.lastOutput = out
 	return status
 }
 
@@ -179,11 +185,14 @@ func (h *history) deliver(env string, flags ...string) int {
 	args := []string{"apply"}
 	source := h.head
 	if env == prod {
-		args = []string{"promote", prod}
+		args = append([]string{"promote", prod}, h.overrides...)
 		source = h.delivered[staging]
 	}
 
 	last := h.lastRevision().Number
+	wasIdle := !h.hasRunningRollout()
+	h.forgetDrops(env)
+	h.noteFailures()
 	status := h.send(append(args, flags...)...)
 	if status == exitConflict {
 		return status
@@ -195,6 +204,11 @@ func (h *history) deliver(env string, flags ...string) int {
 	} else if h.isMerged {
 		h.hotfix = nil
 		h.isMerged = false
+	}
+
+	// Work that was under way belongs to an earlier commit.
+	if wasIdle {
+		h.expectNoDrops(env, want)
 	}
 
 	if status == 0 && !slices.Contains(flags, "--detach") {

@@ -184,3 +184,24 @@ func (o *organization) expectMatch(env string, c config) {
 		}
 	}
 }
+
+// forgetDrops empties the logs in which the hosts of an environment name each application that runs _uninstall.
+func (o *organization) forgetDrops(env string) {
+	for _, m := range o.machinesIn(env) {
+		o.must(os.WriteFile(m.path("run/dropped"), nil, 0o600))
+	}
+}
+
+// expectNoDrops fails the test if a host has run _uninstall for one of the applications that a site assigns to it. The
+// final files don't show that if _install has followed.
+func (o *organization) expectNoDrops(env string, c config) {
+	for _, m := range o.machinesIn(env) {
+		log, err := os.ReadFile(m.path("run/dropped"))
+		o.must(err)
+		for name := range strings.FieldsSeq(string(log)) {
+			if slices.Contains(c.names(c.appsOn(m.id)), name) {
+				o.t.Fatalf("%s has dropped the data of %s, which the commit assigns to it", m.id, name)
+			}
+		}
+	}
+}

@@ -211,3 +211,7 @@ func (o *organization) hasOpenApply() bool {
 		return r.State == model.RevisionOpen && r.Environment == ""
 	})
 }
+
+func (o *organization) hasRunningRollout() bool {
+	return slices.ContainsFunc(o.rollouts(), func(ro model.Rollout) bool { return ro.State == model.RolloutRunning })
+}

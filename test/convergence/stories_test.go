@@ -67,7 +67,8 @@ func (h *history) failRemoval() {
 			h.config.set(app, role, "")
 		}
 	}}
-	if !h.commitEdit(removal) {
+	deletion := step{"Delete an application", func() { h.config.set(app, "name", "") }}
+	if !h.commitEdit(pick(h.editor, []step{removal, deletion})) {
 		return
 	}
 

@@ -100,13 +100,13 @@ func TestExemptionsQuoteTheDocumentation(t *testing.T) {
 	}
 
 	docs := words("../../docs/reference/*.md")
-	files, _ := filepath.Glob("*_test.go") // the pattern is valid
+	files, _ := filepath.Glob("../*/*_test.go") // the pattern is valid
 	sawQuote := false
 	for _, file := range files {
 		for _, quote := range regexp.MustCompile(`Docs:\s"(.*?)"`).FindAllStringSubmatch(words(file), -1) {
 			sawQuote = true
 			if !strings.Contains(docs, quote[1]) {
-				t.Errorf("test/revisions/%s quotes %q, which is no longer in docs/reference. If you reworded that "+
+				t.Errorf("%s quotes %q, which is no longer in docs/reference. If you reworded that "+
 					"sentence, update the quote. If the behavior changed, update the exemption below it too.", file, quote[1])
 			}
 		}
