@@ -764,8 +764,16 @@ func (o *oracle) finish() {
 		}
 	}
 
+	unfinished := ""
 	for _, open := range list[model.Rollout](o.cluster, org+"/rollouts/?state=open") {
-		o.violated(9, "rollout %q is still %s with %+v: %s", open.Description, open.State, open.Counts, open.Reason)
+		unfinished += fmt.Sprintf("\nrollout %q is still %s: %s", open.Description, open.State, open.Reason)
+		for _, host := range o.rolloutHosts(open.ID) {
+			unfinished += fmt.Sprintf("\n  %s is %s: %s", host.Host, host.State, host.Reason)
+		}
+	}
+
+	if unfinished != "" {
+		o.violated(9, "%s", unfinished)
 	}
 
 	for _, t := range o.rollouts {

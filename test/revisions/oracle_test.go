@@ -343,6 +343,7 @@ func (o *oracle) observe() {
 		o.observeSelection(id)
 	}
 
+	o.excuseSuspects()
 	o.observeOrders()
 	for _, t := range o.rollouts {
 		if t.revisions[0].isReleased && t.revisions[0].rollout == t && !t.hasEnded {
@@ -698,6 +699,15 @@ func (o *oracle) observeSelection(id string) {
 // checkRepair checks that a host was allowed to start its turn in a repair. checkOrder covers what it receives.
 func (o *oracle) checkRepair(m *machine) {
 	o.seen["turn of a repair"]++
+
+	// Withdrawing a canceled revert brings the values that the host had been waiting for.
+	// Docs: "The host returns to its desired state without that revision."
+	for _, r := range o.revisions {
+		if r.reverts != nil && r.isCanceled && r.mayHave(m) {
+			delete(r.reverts.holds, m.name)
+		}
+	}
+
 	if o.isClosedFor(m) || o.pausedHosts[m.name] {
 		o.violated(8, "%s is repaired, although it is paused or the window is closed", m.name)
 	}

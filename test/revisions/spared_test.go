@@ -147,3 +147,16 @@ func TestPromotionDoesNotBlameAValueThatStagingHasPassedAndLost(t *testing.T) {
 		})
 	}
 }
+
+func TestFailedHostTriesAgainOnceItHasANewMachine(t *testing.T) {
+	s := newShop(t)
+	id := s.failOnce(s.p2, apply(set(prod, "v", "v2")).with("canary=p2"))
+	s.do(action("name:p2", "forget", nil))
+	s.do(apply())
+	s.expectStopped(id, untriedReason)
+
+	s.machines = slices.DeleteFunc(s.machines, func(m *machine) bool { return m == s.p2 })
+	s.p2 = s.addHost("Prod", "p2", "web")
+	s.expectFinishedBy(apply())
+	s.expectFile("web", "T1 v2 w1", s.prodHosts()...)
+}

@@ -168,6 +168,19 @@ func (o *oracle) machinesAhead(hosts []model.RolloutHost, r *revision, token str
 	return ahead
 }
 
+// excuseSuspects ends the protection of the machines that a rollout has passed while they had no use for its value.
+//
+// Docs: "Hosts that wouldn't receive the failed value don't wait"
+func (o *oracle) excuseSuspects() {
+	for _, s := range o.suspects {
+		maps.DeleteFunc(s.ahead, func(m *machine, _ string) bool {
+			isPassed := s.revision.isReleased || s.revision.turns[m.name]
+			hasValue := func(files map[string]string) bool { return hasToken(files, s.token) }
+			return isPassed && !o.wasSent(m, s.token) && !slices.ContainsFunc(o.possibleFiles(m), hasValue)
+		})
+	}
+}
+
 // checkSuspects checks, after a new order for a machine, that at most one further host has each suspect value.
 func (o *oracle) checkSuspects(m *machine) {
 	for _, s := range o.suspects {
@@ -241,7 +254,9 @@ func (o *oracle) withholdsFailedValue(id string) bool {
 
 // shouldHave reports whether a value is in the newest desired state of a machine.
 func (o *oracle) shouldHave(m *machine, f failedValue) bool {
-	return f.isIn(o.latest().render(m)) || (m.env == "Prod" && f.isIn(o.prodHead().render(m)))
+	// Every application has a handler for v, even if its file doesn't show the value.
+	has := func(d desired) bool { return f.isIn(d.render(m)) || d.setting(m, "v") == f.value }
+	return has(o.latest()) || (m.env == "Prod" && has(o.prodHead()))
 }
 
 // awaitsNewHosts reports whether a rollout would release a setting with a failed value, which only the failed machine's

@@ -261,7 +261,7 @@ type Unlisting int
 const (
 	Unlisted        Unlisting = iota // no reachable host uses it any longer
 	UnlistingBusy                    // a list has yet to be stored, or applied by a host that reads it
-	UnlistingFailed                  // a list cannot be stored, or a host has failed to apply it
+	UnlistingFailed                  // a list cannot be stored, or a host that reads it cannot apply it
 )
 
 // UnlistingOf returns how far the leaving hosts among the rows of one rollout are, by host ID.
@@ -353,6 +353,8 @@ func (o *Roster) readersOf(list *hostList, environment, rollout string) (progres
 		switch {
 		case IsUnreachable(o.r, id) || RoleWaitReason(o.r, id) != "":
 		case first != nil && first.Held && first.Rollout == rollout:
+		case first != nil && isBehindStop(o.r, first):
+			return UnlistingFailed // the rollout that waits here may have the correction for the stopped one
 		case first != nil:
 			progress = max(progress, UnlistingBusy)
 		case isEmpty:
@@ -365,6 +367,12 @@ func (o *Roster) readersOf(list *hostList, environment, rollout string) (progres
 	}
 
 	return progress
+}
+
+// isBehindStop reports whether a stopped rollout holds a change back, and is not about to continue.
+func isBehindStop(r state.Reader, change *model.Change) bool {
+	holder := agents.HaltedHolder(r, change, nil)
+	return change.Order == "" && holder != nil && holder.Halt == model.RolloutStopped && !holder.Continues
 }
 
 // hasFailedIn reports whether a host has an unresolved failure in one of some applications.

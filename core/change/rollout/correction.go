@@ -108,7 +108,8 @@ func (s status) canaryStandIn(r state.Reader) string {
 // has failed in a stopped rollout.
 func (s status) mayCorrect(r state.Reader, stopped *model.RolloutRow, row *model.RolloutHostRow) (isShared bool) {
 	there, ok := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(stopped.Key(), row.HostID))
-	if !ok || there.State != model.RolloutFailed || row.State != model.RolloutPending || s.waitReason(r, row) != "" {
+	hasFailed := ok && (there.State == model.RolloutFailed || len(there.FailedWith) > 0) // it may have been spared since
+	if !hasFailed || row.State != model.RolloutPending || s.waitReason(r, row) != "" {
 		return false
 	}
 
@@ -157,8 +158,22 @@ func (s status) hasNewValues(r state.Reader, row *model.RolloutHostRow) bool {
 	return isSettled && row.Wave > s.Accepted && agents.Baseline(r, row.HostID) != row.PassedWith
 }
 
-// returnedHost returns the ID of a host that has failed a replaced rollout, still has its values, and can now try their
-// correction, or "". It may become the witness that a stopped rollout lacks.
+// isRebuilt reports whether a stopped rollout has skipped the retry of a host that had no machine, and now has one.
+func (s status) isRebuilt(r state.Reader, row *model.RolloutHostRow) bool {
+	wasSkipped := s.StoppedBy(model.StopUntried) && row.State == model.RolloutSkipped && len(row.FailedWith) > 0
+	return wasSkipped && delivery.HasMachine(r, row.HostID) && !s.hasTarget(r, row)
+}
+
+// failAgain makes a rebuilt host count as failed, so that the next retry gives it a turn.
+func failAgain(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
+	row.State = model.RolloutFailed
+	row.Reason = "its new machine has yet to try the change"
+	row.Needless = false
+	return state.Put(tx, row)
+}
+
+// returnedHost returns the ID of a host that has failed a replaced rollout, and can now try the correction, or "". It
+// may become the witness that a stopped rollout lacks.
 func (s status) returnedHost(r state.Reader) string {
 	if !s.StoppedBy(model.StopUntried) {
 		return ""
@@ -166,7 +181,7 @@ func (s status) returnedHost(r state.Reader) string {
 
 	hasFailed := s.evidence(r).hasFailed
 	for _, row := range s.in(model.RolloutPending) {
-		if hasFailed[row.HostID] && delivery.HasReplaced(r, s.RolloutRow, row.HostID) && s.waitReason(r, row) == "" {
+		if hasFailed[row.HostID] && s.waitReason(r, row) == "" {
 			return row.HostID
 		}
 	}

@@ -255,7 +255,7 @@ func (e *evidence) judge(f failure, next prospect) verdict {
 	hasPassedSince := func(w *witness) bool { return !w.row.Ended.Before(f.row.Ended) }
 
 	switch {
-	case e.repeats(f, next.from, next.to):
+	case next.from != nil && e.repeats(f, next.from, next.to): // an action may find its values long in effect
 		return barred
 	case slices.ContainsFunc(f.doubtsAbout(next), lacksWitness), !e.hasWitness(hasPassedSince):
 		return unproven
@@ -308,7 +308,7 @@ func (e *evidence) repeats(f failure, from, to plan.HostValues) bool {
 	for _, appID := range f.suspects {
 		for _, isIn := range partsOf(f.values[appID]) {
 			hasPassed := func(w *witness) bool { return e.knows(w, appID) && isIn(w.values()[appID]) }
-			isOld := isIn(from[appID]) || (from != nil && f.before != nil && isIn(f.before[appID]))
+			isOld := isIn(from[appID]) || (f.before != nil && isIn(f.before[appID]))
 			if isIn(to[appID]) && !isOld && !e.hasWitness(hasPassed) {
 				return true
 			}

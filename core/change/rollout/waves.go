@@ -241,7 +241,10 @@ func (w World) nextWave(r state.Reader, s status) step {
 // step.
 func (s status) stopOrContinue(r state.Reader, due *stop) step {
 	repaired := s.where(func(row *model.RolloutHostRow) bool { return s.isRepaired(r, row) || s.hasNewValues(r, row) })
+	rebuilt := s.where(func(row *model.RolloutHostRow) bool { return s.isRebuilt(r, row) })
 	switch {
+	case len(rebuilt) > 0:
+		return s.forHosts(rebuilt, failAgain)
 	case len(repaired) > 0:
 		return s.forHosts(repaired, endWithoutWork)
 	case due != nil && s.Halt == "":
@@ -507,8 +510,9 @@ func (s status) dueStop(r state.Reader) *stop {
 func (s status) orderStop(r state.Reader, failed []*model.RolloutHostRow) *stop {
 	if s.hasFailedUnlisting(r) {
 		return &stop{
-			cause:  model.StopUnlisting,
-			reason: "a host cannot leave its host lists, because a list is broken or a host has failed to apply it",
+			cause: model.StopUnlisting,
+			reason: "a host cannot leave its host lists, because a list is broken, or a host that reads it has failed or " +
+				"is waiting for a stopped rollout",
 		}
 	}
 
