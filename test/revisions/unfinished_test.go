@@ -257,6 +257,10 @@ func TestDismissedRemovalOfADeletedApplicationContinuesWhereItFailed(t *testing.
 func TestFailedUninstallHandlerIsNotLost(t *testing.T) {
 	for name, finish := range map[string]func(s *shop, id string){
 		"retirement": func(s *shop, _ string) { s.do(retire(s.p1, object{})) },
+		"removal after a failed return": func(s *shop, _ string) {
+			s.failOnce(s.p1, apply(assignToWeb("web")))
+			s.do(apply(assignToWeb()))
+		},
 		"retry after a dismissal": func(s *shop, id string) {
 			s.do(deleteChanges(s.p1))
 			s.do(control(id, "retry"))

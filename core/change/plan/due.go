@@ -201,12 +201,13 @@ func recordActions(trigger *model.DueTrigger, change *model.Change, actions []*m
 }
 
 // StillDue returns the triggers in applied.Due for which the host's applications have an action left. An
-// application whose removal has failed keeps all of them, because it may yet leave or return.
+// application whose removal has failed keeps all of them, because it may yet leave or return. After its return, it
+// keeps _uninstall until it is installed again: see hasFailedToUninstall.
 func StillDue(latest state.Reader, applied *model.AppliedRow) []model.DueTrigger {
 	view := revision.ViewOf(latest, applied.HostID)
 	return slices.DeleteFunc(slices.Clone(applied.Due), func(trigger model.DueTrigger) bool {
 		if isLeaving := indexOfRemoval(applied.Removals, trigger.AppID) >= 0; isLeaving || trigger.Name == onUninstall {
-			return !isLeaving
+			return !isLeaving && !slices.Contains(applied.Unfinished, trigger.AppID)
 		}
 
 		p := plannerOf(view, trigger.AppID)

@@ -21,7 +21,8 @@ func (p *planner) uninstall(how model.Removal) Draft {
 		p.draft.Description = "Uninstall and purge application " + p.app.Name
 	}
 
-	if !how.SkipHandlers && !isInstallationDue(p.r, p.host.ID, p.app.ID) {
+	wasInstalled := !isInstallationDue(p.r, p.host.ID, p.app.ID) || p.hasFailedToUninstall()
+	if !how.SkipHandlers && wasInstalled {
 		p.addUninstallHandlers(how.Started)
 	}
 

@@ -220,6 +220,14 @@ func mayHaveRemoved(task *model.Task) bool {
 
 func isUninstallAction(task *model.Task) bool { return slices.Contains(task.Triggers, onUninstall) }
 
+// hasFailedToUninstall reports whether the machine still has what an earlier installation of the current application
+// created, because _uninstall has failed. The handler is then needed even if the next installation fails.
+func (p *planner) hasFailedToUninstall() bool {
+	return slices.ContainsFunc(appliedRow(p.r, p.host.ID).Due, func(due model.DueTrigger) bool {
+		return due.AppID == p.app.ID && due.Name == onUninstall && len(due.Done) == 0
+	})
+}
+
 // addUninstallHandlers adds the actions of the current application's _uninstall handlers that have yet to succeed. The
 // draft must have no tasks. isStarted says whether an earlier attempt has had an effect.
 func (p *planner) addUninstallHandlers(isStarted bool) {
@@ -245,7 +253,7 @@ func (p *planner) addUninstallHandlers(isStarted bool) {
 // the change that brought them was rolled back.
 func (p *planner) applyMissingScripts(actions []model.Task) {
 	// An installation that is under way may yet fail, and its _uninstall handlers must then find nothing to run.
-	if slices.Contains(appliedRow(p.r, p.host.ID).Unfinished, p.app.ID) {
+	if slices.Contains(appliedRow(p.r, p.host.ID).Unfinished, p.app.ID) && !p.hasFailedToUninstall() {
 		return
 	}
 

@@ -224,7 +224,7 @@ func (w World) retirementStep(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 			return nil // a reader has received a change since the step was decided
 		case delivery.UnlistingFailed:
 			return model.Errorf(model.Conflict, "other hosts may still use it, because a host list is broken or a host "+
-				"has failed to apply it. Fix that and retire it again. %s", skipCleanupHint)
+				"cannot apply it. Fix that and retire it again. %s", skipCleanupHint)
 		case delivery.Unlisted:
 		}
 	}
