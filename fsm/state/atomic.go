@@ -38,7 +38,7 @@ func (tx *Tx) Atomic(fn func() error) error {
 	tx.contents = tx.contents[:contents]
 	tx.contentBytes = contentBytes
 	tx.notes = tx.notes[:notes]
-	tx.cached = nil // Cached values may reflect the discarded writes.
+	tx.dropResults()
 	return err
 }
 
@@ -62,7 +62,7 @@ func (tx *Tx) Scratch(fn func() error) error {
 		}
 	}
 
-	tx.cached = nil // Cached values may reflect the discarded writes.
+	tx.dropResults()
 	return err
 }
 

@@ -1,9 +1,14 @@
 package state_test
 
 import (
+	"fmt"
+	"runtime"
+	"strings"
 	"testing"
+	"weak"
 
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/fsm/state/statetest"
 )
 
 func TestCacheDropsTheLeastRecentlyUsedBeyondItsBytes(t *testing.T) {
@@ -21,4 +26,27 @@ func TestCacheDropsTheLeastRecentlyUsedBeyondItsBytes(t *testing.T) {
 	if cache.Get("a") != nil || cache.Get("c") != nil || cache.Get("huge") != 4 {
 		t.Error("an entry above the capacity must replace all others")
 	}
+}
+
+func TestTransactionKeepsOnlyRecentlyDecodedContents(t *testing.T) {
+	const size = 1 << 20
+	db := statetest.NewOptions(t, diskOptions(t, 0))
+	tx := state.DryRun(db.Local(), "")
+	var decoded []weak.Pointer[string]
+	for i := range state.MaxCacheBytes/size + 1 {
+		digest, err := state.PutContent(tx, "a", fmt.Appendf(nil, `"%d%s"`, i, strings.Repeat("x", size)))
+		must(t, err)
+		decoded = append(decoded, weak.Make(state.MustDecode[string](tx, "a", digest)))
+	}
+
+	runtime.GC()
+	if decoded[0].Value() != nil {
+		t.Errorf("the transaction still holds the first of %d contents of 1 MiB", len(decoded))
+	}
+
+	if decoded[len(decoded)/2].Value() == nil {
+		t.Error("the transaction has dropped content that fits into its cache")
+	}
+
+	runtime.KeepAlive(tx)
 }

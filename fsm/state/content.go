@@ -16,6 +16,7 @@ import (
 	jsonv2 "github.com/go-json-experiment/json"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/jsonsize"
 )
 
 // Contents are the bytes of files, stored compressed in two tables: one row for the head (size and number of chunks),
@@ -368,27 +369,36 @@ func HasContent(r Reader, domain, digest string) bool { return findContent(r, do
 // owns it. The result is cached for as long as any caller holds the pointer, and is shared between callers, so it must
 // not be modified. The error wraps ErrDecode if the content is missing or is not valid JSON for T.
 func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
+	decoded, _, err := decodeContent[T](r, domain, digest)
+	return decoded, err
+}
+
+// decodeContent is like DecodedContent, and also estimates the memory of the result.
+func decodeContent[T any](r Reader, domain, digest string) (_ *T, bytes int, _ error) {
 	rec := findContent(r, domain, digest)
 	if rec == nil {
-		return nil, fmt.Errorf("%w: the content is missing", ErrDecode)
+		return nil, 0, fmt.Errorf("%w: the content is missing", ErrDecode)
 	}
 
 	cache := r.store().decoded
 	key := decodedKey[T](rec.key)
-	if ref, ok := cache.Load(key); ok {
-		if t := ref.(weak.Pointer[T]).Value(); t != nil {
-			return t, nil
+	if entry, ok := cache.Load(key); ok {
+		ref := entry.(decodedRef[T])
+		if t := ref.pointer.Value(); t != nil {
+			return t, ref.bytes, nil
 		}
 	}
 
 	content, err := readContent(r, rec, digest)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 
 	t := new(T)
+	bytes = len(content) + jsonsize.ValueBytes*jsonsize.Values(content)
 	switch target := any(t).(type) {
 	case encoding.BinaryUnmarshaler:
+		bytes = bytesPerBinaryByte * len(content)
 		err = target.UnmarshalBinary(content)
 	case jsonv2.Unmarshaler: // Unmarshal would scan the whole content before it calls this method
 		err = target.UnmarshalJSON(content)
@@ -397,29 +407,52 @@ func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
 	}
 
 	if err != nil {
-		return nil, fmt.Errorf("%w: the content does not read as %T: %w", ErrDecode, t, err)
+		return nil, 0, fmt.Errorf("%w: the content does not read as %T: %w", ErrDecode, t, err)
 	}
 
-	ref := weak.Make(t) // weak, so that the memory does not grow with the number of contents
+	ref := decodedRef[T]{weak.Make(t), bytes}
 	cache.Store(key, ref)
 
 	// Remove the entry once t is collected, unless a newer one has replaced it.
-	runtime.AddCleanup(t, func(ref weak.Pointer[T]) { cache.CompareAndDelete(key, ref) }, ref)
-	return t, nil
+	runtime.AddCleanup(t, func(ref decodedRef[T]) { cache.CompareAndDelete(key, ref) }, ref)
+	return t, bytes, nil
 }
 
-// MustDecode is like DecodedContent, for content that is as essential as the row that refers to it. If it is missing or
-// damaged, the read fails like the read of a damaged row. The result is cached for the rest of r's transaction.
-func MustDecode[T any](r Reader, domain, digest string) *T {
+// CachedContent is like DecodedContent, but r's transaction also holds the result, within the limit of CachedBySize.
+func CachedContent[T any](r Reader, domain, digest string) (*T, error) {
 	type key struct{ domain, digest string }
-	return Cached(r, key{domain, digest}, func() *T {
-		decoded, err := DecodedContent[T](r, domain, digest)
-		if err != nil {
-			panic(corrupt{fmt.Errorf("read a stored %T: %w", decoded, err)})
-		}
+	cache := recentResults(r)
+	if decoded, ok := cache.Get(key{domain, digest}).(*T); ok {
+		return decoded, nil
+	}
 
-		return decoded
-	})
+	decoded, bytes, err := decodeContent[T](r, domain, digest)
+	if err != nil {
+		return nil, err
+	}
+
+	cache.Put(key{domain, digest}, decoded, bytes)
+	return decoded, nil
+}
+
+// MustDecode is like CachedContent, for content that is as essential as the row that refers to it. If it is missing or
+// damaged, the read fails like the read of a damaged row.
+func MustDecode[T any](r Reader, domain, digest string) *T {
+	decoded, err := CachedContent[T](r, domain, digest)
+	if err != nil {
+		panic(corrupt{fmt.Errorf("read a stored %T: %w", decoded, err)})
+	}
+
+	return decoded
+}
+
+// bytesPerBinaryByte is the approximate memory that a byte of binary content, such as a RowSet, takes once decoded.
+const bytesPerBinaryByte = 3
+
+// decodedRef is the cache entry for decoded content.
+type decodedRef[T any] struct {
+	pointer weak.Pointer[T] // weak, so that the memory does not grow with the number of contents
+	bytes   int             // estimated memory
 }
 
 // decodedKey is the cache key for content that was decoded as T. It is the key of the head row, which is derived from

@@ -155,9 +155,11 @@ func (s *RowSet) UnmarshalBinary(data []byte) error {
 	return d.end()
 }
 
-// MustRowSet is MustDecode for a row set.
+// MustRowSet is MustDecode for a row set that views read from. The transaction keeps the set until it ends, together
+// with every row that is read from it.
 func MustRowSet(r Reader, domain, digest string) *RowSet {
-	return MustDecode[RowSet](r, domain, digest)
+	type key struct{ domain, digest string }
+	return Cached(r, key{domain, digest}, func() *RowSet { return MustDecode[RowSet](r, domain, digest) })
 }
 
 // Adapter decides what an overlay shows for one of its rows. old is the row in the set, or nil if it did not exist.

@@ -73,7 +73,7 @@ type Store struct {
 
 	layout    layout // nil without a directory
 	databases *databases
-	decoded   syncMap // decodedKey -> weak pointer: see DecodedContent
+	decoded   syncMap // decodedKey -> decodedRef: see DecodedContent
 	cache     Cache   // see NodeCache
 
 	historyMu sync.RWMutex // held for writing while a batch is open, and to replace pub

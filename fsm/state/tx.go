@@ -31,6 +31,7 @@ type Tx struct {
 	appends  []LogAppend
 	cached   map[any]any // results of Cached
 	cache    Cache       // see TxCache
+	recent   Cache       // results of CachedBySize
 	notes    []any
 	dryRun   bool
 	limit    int          // maximum size of the commit in bytes; 0 means MaxCommit
@@ -59,6 +60,8 @@ func newTx(v *View, o TxOptions) *Tx {
 
 // Cached returns the result of calling make, which it calls only once for each key in a transaction. The result must
 // depend on the key alone, as it is shared. With readers that belong to no transaction, Cached calls make every time.
+//
+// The transaction keeps all keys and results. If they can be large and differ for each host, use CachedBySize.
 func Cached[K comparable, T any](r Reader, key K, make func() T) T {
 	var tx *Tx
 	if r != nil {
@@ -80,6 +83,36 @@ func Cached[K comparable, T any](r Reader, key K, make func() T) T {
 	v := make()
 	tx.cached[key] = v
 	return v
+}
+
+// CachedBySize is like Cached, but the transaction keeps only the most recently used MaxCacheBytes of results. compute
+// also returns how many bytes the key and the result keep alive, and runs again if its result was dropped.
+//
+// The results have their own Cache, so that they don't displace the entries of TxCache, which take longer to compute.
+func CachedBySize[K comparable, T any](r Reader, key K, compute func() (result T, bytes int)) T {
+	cache := recentResults(r)
+	if result, ok := cache.Get(key).(T); ok {
+		return result
+	}
+
+	result, bytes := compute()
+	cache.Put(key, result, bytes)
+	return result
+}
+
+// recentResults returns the cache of CachedBySize, or nil if r belongs to no transaction.
+func recentResults(r Reader) *Cache {
+	if r == nil || r.transaction() == nil {
+		return nil
+	}
+
+	return &r.transaction().recent
+}
+
+// dropResults forgets the results of Cached and CachedBySize, which may reflect writes that have been discarded.
+func (tx *Tx) dropResults() {
+	tx.cached = nil
+	tx.recent = Cache{}
 }
 
 // Size returns the approximate size of the rows that the transaction has written, in bytes.
