@@ -33,10 +33,13 @@ func (s *site) seedSlowLists() *site {
 const timeLimit = "limit of 1 seconds: split it"
 
 // shortenTimeout allows one second for each later call of serveDirectly. On a busy machine, the setup needs more.
-func (s *site) shortenTimeout() {
+func (s *site) shortenTimeout() { s.replaceAPI(time.Second) }
+
+// replaceAPI makes serveDirectly use a new server, on which no request has to wait because of earlier computations.
+func (s *site) replaceAPI(timeout time.Duration) {
 	var err error
 	s.api, err = api.New(api.Config{
-		Store: s.db, Hasher: cheapHasher(), Log: newLog(), Limits: limits.Default(), Timeout: time.Second,
+		Store: s.db, Hasher: cheapHasher(), Log: newLog(), Limits: limits.Default(), Timeout: timeout,
 	})
 	if err != nil {
 		s.t.Fatal(err)

@@ -478,6 +478,56 @@ func TestPlanningWithPastVersionsStaysWithinTheMemoryLimit(t *testing.T) {
 			w.expectWithinMemory("PUT", largeApplication+"?batch=16", packageVersion(101), 200, "")
 			w.settleWithinMemory()
 		},
+		"templates for each host": func(w *waveSite) {
+			w.setPort("1", "")
+			for _, host := range w.Names {
+				if a := w.serveDirectly(exchange{"POST", siteApply, siteWithLongNames(host, 4_000_000), 0, ""}); a.Code != 200 {
+					w.t.Fatalf("%d %.200s", a.Code, a.Body)
+				}
+
+				w.write("POST", waveEnv+"/hosts/"+host+"/applications/", `{"application": "`+host+`"}`)
+				w.Finish(w.IDs[host])
+				w.write("POST", siteApply, siteWithLongNames(host, 1))
+			}
+
+			w.changePortWithinMemory()
+		},
+		"failed changes for each host": func(w *waveSite) {
+			w.write("POST", inAcme+"/settings/", `{"key": "large", "value": "`+strings.Repeat("x", 60_000)+`"}`)
+			const applications = 10
+			for i := range applications {
+				name := fmt.Sprint("b", i)
+				commands := jsonItems(32, `{"collection": "commands", "name": "`+name+`-#",
+					"attributes": {"run": "true", "check": "false", "environment": {"A": "${_host.name} ${large}"}}}`)
+				w.write("POST", inAcme+"/applications/", `{"name": "`+name+`", "format": 2, "resources": [`+commands+`]}`)
+			}
+
+			w.write("POST", inAcme+"/roles/", `{"name": "r", "q": "*", "applications": [`+jsonItems(applications, `"b#"`)+`]}`)
+			w.Lead()
+			for _, id := range w.IDs {
+				if tasks := w.Open(id)[0].Tasks; len(tasks[len(tasks)-1].Want) < 60_000 {
+					w.t.Fatalf("the last task lacks the large value: %+v", tasks[len(tasks)-1])
+				}
+
+				w.Finish(id, 0)
+			}
+
+			w.changePortWithinMemory()
+		},
+		"an expansion for each host": func(w *waveSite) {
+			tree := `"/${_host.name}", "when": "${has_tree!false}"`
+			w.write("POST", siteApply, strings.Replace(siteWithLongPaths(), `"/t"`, tree, 1))
+			for _, host := range w.Names {
+				w.write("POST", waveEnv+"/hosts/"+host+"/applications/", `{"application": "a"}`)
+				w.Finish(w.IDs[host])
+			}
+
+			// Without handlers, the hosts get no tasks for the tree.
+			w.replaceAPI(2 * time.Minute)
+			w.expectWithinMemory("POST", waveEnv+"/settings/?trigger_application_handler=false",
+				`{"key": "has_tree", "value": true}`, 201, "")
+			w.changePortWithinMemory()
+		},
 		"history of a command that runs once": func(w *waveSite) {
 			w.editLargeApplication(versions, "")
 			last := w.revise("PUT", largeApplication, commandVersion(100))
@@ -537,6 +587,30 @@ func (w *waveSite) promoteLargeApplication(n int) (rollout string) {
 	}
 
 	return rollout
+}
+
+// siteWithLongNames returns a site with one application, whose five templates read the port and a variable with a name
+// of about that length. Only its package causes a task.
+func siteWithLongNames(app string, length int) string {
+	var contents, digests []string
+	for i := range 5 {
+		content := app + " ${port} ${" + strings.Repeat("x", length+i) + "}"
+		contents = append(contents, content)
+		digests = append(digests, fmt.Sprintf(`"files/f%d": %q`, i, state.Digest([]byte(content))))
+	}
+
+	body := siteDeclaring(`{"type": "application", "name": "`+app+`", "files": {`+strings.Join(digests, ",")+`},
+		"document": {"format": 2, "packages": [{"name": "p", "version": "`+fmt.Sprint(length)+`"}],
+			"files": [`+jsonItems(len(contents), `{"name": "f#", "path": "/f#", "when": false}`)+`]}}`, contents...)
+	return strings.Replace(body, `"s"`, `"`+app+`"`, 1)
+}
+
+// changePortWithinMemory plans a small change for all hosts. A dry run does that in one transaction.
+func (w *waveSite) changePortWithinMemory() {
+	w.t.Helper()
+	w.replaceAPI(time.Minute)
+	w.expectWithinMemory("PUT", waveEnv+"/settings/?no_delete=true&dry_run=true",
+		`{"newOrUpdatedSettings": [{"key": "port", "value": "2"}]}`, 200, w.Names[len(w.Names)-1])
 }
 
 func (w *waveSite) settleWithinMemory() {

@@ -43,18 +43,16 @@ func WithTasks(r state.Reader, c *model.Change) *model.Change {
 
 // catalogTasks returns the tasks of a catalog as they were planned. The result is shared.
 func catalogTasks(r state.Reader, orgID string, catalog model.Catalog) []model.Task {
-	return state.Cached(r, catalog, func() []model.Task {
-		tasks, err := state.DecodedContent[[]model.Task](r, orgID, catalog.Digest)
-		if err != nil {
-			state.Content(r, orgID, catalog.Digest) // fails the reader if the catalog exists but cannot be decrypted
-		}
+	tasks, err := state.CachedContent[[]model.Task](r, orgID, catalog.Digest)
+	if err != nil {
+		state.Content(r, orgID, catalog.Digest) // fails the reader if the catalog exists but cannot be decrypted
+	}
 
-		if err != nil || len(*tasks) != catalog.Tasks {
-			return make([]model.Task, catalog.Tasks) // its organization is being deleted
-		}
+	if err != nil || len(*tasks) != catalog.Tasks {
+		return make([]model.Task, catalog.Tasks) // its organization is being deleted
+	}
 
-		return *tasks
-	})
+	return *tasks
 }
 
 // RebootTimeout returns the time within which a machine must be back from the reboot in a change, or 0 if there

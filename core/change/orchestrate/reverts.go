@@ -303,8 +303,7 @@ func markReturned(tx *state.Tx, ro *model.RolloutRow, back revision.Return) erro
 	own := ro.Revisions[len(ro.Revisions)-1]
 	for _, row := range back.Undoes {
 		// A revision of which nothing is restored, such as the rotation of a secret, is still in effect.
-		rows := state.MustRowSet(tx, row.OrgID, row.Before)
-		if row.RevertedBy != "" || !slices.ContainsFunc(back.Diff.Names(), rows.Has) {
+		if row.RevertedBy != "" || !slices.ContainsFunc(back.Diff.Names(), revision.WrittenBy(tx, row)) {
 			continue
 		}
 

@@ -28,6 +28,9 @@ type resourceIndex struct {
 	footprint *model.Footprint
 }
 
+// bytesPerIndexEntry is the approximate memory of one resource in a resourceIndex.
+const bytesPerIndexEntry = 256
+
 // indexKey is the cache key of resourceIndex.
 type indexKey struct {
 	app     *model.ApplicationRow
@@ -35,7 +38,7 @@ type indexKey struct {
 }
 
 func indexOf(r state.Reader, app *model.ApplicationRow) resourceIndex {
-	return state.Cached(r, indexKey{app, app.Version}, func() resourceIndex {
+	return state.CachedBySize(r, indexKey{app, app.Version}, func() (resourceIndex, int) {
 		x := resourceIndex{map[resourceKey]model.Resource{}, map[string]bool{}, app.Document.Footprint()}
 		for _, res := range app.Document.Resources() {
 			ref := res.Ref()
@@ -45,7 +48,8 @@ func indexOf(r state.Reader, app *model.ApplicationRow) resourceIndex {
 			}
 		}
 
-		return x
+		// The index keeps the application in memory, and each host may have its own expansion.
+		return x, expansion{app: app}.size() + bytesPerIndexEntry*len(x.byKey)
 	})
 }
 

@@ -265,7 +265,7 @@ func (rec *recording) keysChangedSince(r state.Reader, old *recording) (changed 
 
 	for _, key := range model.Union(keys) {
 		_, isSet := rec.Settings[key]
-		isComparable := usageOf(r, rec.app).uses(key) && (!isSet || usageOf(r, old.app).uses(key))
+		isComparable := rec.usage(r).uses(key) && (!isSet || old.usage(r).uses(key))
 		if isComparable && resolve.Fingerprint(r, from, key) != resolve.Fingerprint(r, to, key) {
 			changed = append(changed, key)
 		}
@@ -283,7 +283,7 @@ func (rec *recording) factsChangedSince(r state.Reader, old *recording) []string
 	names := model.Union(slices.Collect(maps.Keys(old.Facts)), slices.Collect(maps.Keys(rec.Facts)))
 	return slices.DeleteFunc(names, func(name string) bool {
 		return bytes.Equal(old.Facts[name], rec.Facts[name]) ||
-			!usageOf(r, old.app).readsFact(name) || !usageOf(r, rec.app).readsFact(name)
+			!old.usage(r).readsFact(name) || !rec.usage(r).readsFact(name)
 	})
 }
 
@@ -314,10 +314,10 @@ func (s *Scope) keyOptions(st step) (forced, added []string) {
 	installed := st.installed(st.to.AppID)
 	for _, written := range s.places {
 		switch key := written.Key; {
-		case !usageOf(st.View, st.current.app).uses(key):
+		case !st.current.usage(st.View).uses(key):
 		case s.isForcedKey(st.View, installed, key):
 			forced = append(forced, key)
-		case !usageOf(st.View, st.old.app).uses(key) && isWithin(written.Owner, installed, st.View):
+		case !st.old.usage(st.View).uses(key) && isWithin(written.Owner, installed, st.View):
 			added = append(added, key)
 		}
 	}

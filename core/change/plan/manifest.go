@@ -82,6 +82,7 @@ type recording struct {
 	*manifest
 	app  *model.ApplicationRow
 	host *model.HostRow
+	used *usage // set on first use; see usage
 }
 
 // loadRecording reads the manifest of an application that is stored under a digest.
@@ -107,6 +108,16 @@ func (rec *recording) installation() *model.InstallationRow {
 		AppID:    rec.app.ID,
 		Services: rec.Services,
 	}
+}
+
+// usage returns the usage of the recorded version. The recording holds it, because two large versions could displace
+// each other from the cache for every key that is compared.
+func (rec *recording) usage(r state.Reader) *usage {
+	if rec.used == nil {
+		rec.used = usageOf(r, rec.app)
+	}
+
+	return rec.used
 }
 
 func (rec *recording) chain(r state.Reader) resolve.Chain { return rec.Chain(r, rec.host, rec.app) }

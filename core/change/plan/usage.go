@@ -1,6 +1,8 @@
 package plan
 
 import (
+	"iter"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -37,7 +39,13 @@ var factAccess = regexp.MustCompile(FactsVariable + `(?:\.(\w+))?`)
 
 // templateUsage returns the usage of a template that reads the given variables.
 func templateUsage(text string, variables freemarker.Uses) *usage {
-	u := &usage{variables: variables}
+	// The names are parts of the template's text, and would keep all of it in memory.
+	names := make(map[string]bool, len(variables.Names))
+	for name, isRead := range variables.Names {
+		names[strings.Clone(name)] = isRead
+	}
+
+	u := &usage{variables: freemarker.Uses{Names: names, Any: variables.Any}}
 	switch {
 	case !variables.Reads(FactsVariable):
 	case variables.Any || strings.Contains(text, `\x`): // an escape could disguise the variable
@@ -51,8 +59,21 @@ func templateUsage(text string, variables freemarker.Uses) *usage {
 	return u
 }
 
-// bytesPerName is the approximate memory of one name in a usage.
+// bytesPerName is the approximate memory of one name in a usage, apart from its text.
 const bytesPerName = 64
+
+// memory estimates the size of the usage in bytes.
+func (u *usage) memory() int {
+	return nameMemory(maps.Keys(u.variables.Names)) + nameMemory(maps.Keys(u.handled)) + nameMemory(slices.Values(u.facts))
+}
+
+func nameMemory(names iter.Seq[string]) (size int) {
+	for name := range names {
+		size += bytesPerName + len(name)
+	}
+
+	return size
+}
 
 // fileUsage returns the usage of a file. It is cached by content, so that uploading one file parses no other.
 func fileUsage(r state.Reader, k model.TemplatedRow, f *model.File) *usage {
@@ -65,8 +86,7 @@ func fileUsage(r state.Reader, k model.TemplatedRow, f *model.File) *usage {
 	u := templateUsage(string(p.content), p.uses)
 	u.cost = p.cost
 	if p.err == nil { // missing content may be uploaded again
-		// The names are parts of the template's text, and keep it in memory.
-		state.NodeCache(r).Put(key, u, len(p.content)+bytesPerName*(len(u.variables.Names)+len(u.facts)))
+		state.NodeCache(r).Put(key, u, u.memory())
 	}
 
 	return u
@@ -80,7 +100,7 @@ func isBeyondBudget(cost freemarker.Cost) bool {
 // usageOf returns the usage of an application that is not expanded. It is cached for each version of the row.
 func usageOf(r state.Reader, app *model.ApplicationRow) *usage {
 	type usageKey versionKey
-	return state.Cached(r, usageKey(versionKeyOf(app)), func() *usage {
+	return state.CachedBySize(r, usageKey(versionKeyOf(app)), func() (*usage, int) {
 		u := documentUsage(r, app)
 		for _, f := range model.TemplatesOf(app) {
 			if isBeyondBudget(u.cost) { // assume the worst instead of parsing the rest
@@ -91,7 +111,7 @@ func usageOf(r state.Reader, app *model.ApplicationRow) *usage {
 			u.add(fileUsage(r, app, f))
 		}
 
-		return u
+		return u, u.memory()
 	})
 }
 

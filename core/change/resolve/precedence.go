@@ -218,11 +218,15 @@ func (c Chain) IsComputed(r state.Reader, key string) bool {
 	}
 
 	param := model.ParameterFor(app, key)
-	if param == nil {
+	if param == nil || len(param.Value) == 0 {
 		return false
 	}
 
-	isTemplate := state.Cached(r, param, func() bool { return len(model.TemplatesIn(param.Value)) > 0 })
+	// A pointer to the parameter would keep all parameters of this version in memory.
+	type defaultKey struct{ value *byte }
+	isTemplate := state.CachedBySize(r, defaultKey{&param.Value[0]}, func() (bool, int) {
+		return len(model.TemplatesIn(param.Value)) > 0, cap(param.Value)
+	})
 	return isTemplate && ActiveSetting(r, c, key) == nil
 }
 

@@ -126,7 +126,7 @@ func newRecordedSetting(r state.Reader, chain Chain, row *model.SettingRow, e Ef
 // separateValue stores the value outside the manifest.
 func (s *recordedSetting) separateValue(tx *state.Tx) (err error) {
 	value := separateValue{Write: s.Version + s.Stamp, Value: s.Value}
-	digest := state.Cached(tx, value, func() *string { return new(string) })
+	digest := state.CachedBySize(tx, value, func() (*string, int) { return new(string), len(value.Value) })
 	if *digest == "" {
 		*digest, err = state.PutContent(tx, s.Active.Owner.OrgID, model.ToJSON(value))
 	}

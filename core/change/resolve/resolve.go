@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/jsonsize"
 )
 
 // Effective is an effective setting and its origin.
@@ -569,20 +570,19 @@ func Origin(r state.Reader, orgID, hostID, appName, key string) (model.OriginSet
 // schemaText is the cache key of a parsed schema.
 type schemaText string
 
-// parsedSchema returns a schema, or the zero value if it is invalid. It parses each schema once for all the hosts of a
-// transaction.
+// parsedSchema returns a schema, or the zero value if it is invalid. The hosts of a transaction share the result.
 func parsedSchema(r state.Reader, raw json.RawMessage) model.Schema {
 	if len(raw) == 0 {
 		return model.Schema{}
 	}
 
-	return state.Cached(r, schemaText(raw), func() model.Schema {
+	return state.CachedBySize(r, schemaText(raw), func() (model.Schema, int) {
 		schema, err := model.ParseSchema(raw)
 		if err != nil {
-			return model.Schema{}
+			return model.Schema{}, len(raw)
 		}
 
-		return schema
+		return schema, 2*len(raw) + jsonsize.ValueBytes*len(schema.Enum)
 	})
 }
 

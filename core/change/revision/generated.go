@@ -75,7 +75,7 @@ func replaceInRollout(tx *state.Tx, u model.UnreleasedRow, rows *state.RowSet) (
 	// Only the first revision that has written a row has the released version as its earlier one.
 	for _, id := range u.Revisions {
 		row, ok := state.Edit[model.RevisionRow](tx, model.RevisionKey(u.OrgID, id))
-		if ok && slices.ContainsFunc(rows.Names(), state.MustRowSet(tx, u.OrgID, row.Before).Has) {
+		if ok && slices.ContainsFunc(rows.Names(), WrittenBy(tx, row)) {
 			return rebase(tx, row, rows)
 		}
 	}

@@ -55,7 +55,7 @@ func PlanPromotion(r state.Reader, track *model.TrackRow, upTo int) (Promotion, 
 func (p Promotion) withoutMovedRows(r state.Reader, track *model.TrackRow, omitted []Diff) (kept []Diff) {
 	isPromoted := func(name state.RowName) bool {
 		return slices.ContainsFunc(p.Promotes, func(row *model.RevisionRow) bool {
-			return row.Before != "" && state.MustRowSet(r, row.OrgID, row.Before).Has(name)
+			return row.Before != "" && WrittenBy(r, row)(name)
 		})
 	}
 

@@ -82,6 +82,6 @@ func hasEnrolledSince(r state.Reader, hostID string, at time.Time) bool {
 // IsDirect reports whether all the revisions that have changed a row since then wrote it to the latest state.
 func (back Return) IsDirect(r state.Reader, name state.RowName) bool {
 	return !slices.ContainsFunc(back.Undoes, func(row *model.RevisionRow) bool {
-		return state.MustRowSet(r, row.OrgID, row.Before).Has(name) && !directRowsOf(row)(name)
+		return WrittenBy(r, row)(name) && !directRowsOf(row)(name)
 	})
 }

@@ -241,8 +241,8 @@ func rebaseLater(tx *state.Tx, canceled *model.RevisionRow, diff Diff) (Diff, er
 	// Only the first revision that has overwritten a row has the canceled value as its earlier one.
 	for _, committed := range slices.Backward(later) {
 		row, _ := state.Edit[model.RevisionRow](tx, committed.Key())
-		rows := state.MustRowSet(tx, row.OrgID, row.Before)
-		earlier := subset(tx, diff.Before, rows.Has)
+		isWritten := WrittenBy(tx, row)
+		earlier := subset(tx, diff.Before, isWritten)
 		if len(earlier.Names()) == 0 {
 			continue
 		}
@@ -251,7 +251,7 @@ func rebaseLater(tx *state.Tx, canceled *model.RevisionRow, diff Diff) (Diff, er
 			return diff, err
 		}
 
-		diff = diff.Only(tx, func(name state.RowName) bool { return !rows.Has(name) })
+		diff = diff.Only(tx, func(name state.RowName) bool { return !isWritten(name) })
 	}
 
 	return diff, nil

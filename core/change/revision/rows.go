@@ -65,6 +65,12 @@ func PeekDiff(r state.Reader, row *model.RevisionRow) Diff {
 	return Diff{OrgID: row.OrgID, Before: PeekRows(r, row.OrgID, row.Before), After: PeekRows(r, row.OrgID, row.After)}
 }
 
+// WrittenBy returns a function that reports whether a revision has written a row. Like PeekDiff, it is meant for a loop
+// over many revisions.
+func WrittenBy(r state.Reader, row *model.RevisionRow) func(state.RowName) bool {
+	return state.MustDecode[state.RowSet](r, row.OrgID, row.Before).Has
+}
+
 // PeekRows is like state.MustRowSet, but a transaction doesn't keep the rows that are read from the result.
 func PeekRows(r state.Reader, orgID, digest string) *state.RowSet {
 	if committed := state.Committed(r); state.HasContent(committed, orgID, digest) {
