@@ -219,6 +219,6 @@ func withoutPassed(
 
 func isWrittenBy(r state.Reader, revisions []*model.RevisionRow, name state.RowName) bool {
 	return slices.ContainsFunc(revisions, func(rev *model.RevisionRow) bool {
-		return rev.Before != "" && state.MustRowSet(r, rev.OrgID, rev.Before).Has(name)
+		return rev.Before != "" && revision.WrittenBy(r, rev)(name)
 	})
 }
