@@ -924,7 +924,8 @@ func (o *oracle) reasonToResume(open model.Rollout) string {
 	case strings.Contains(open.Reason, "failed hosts are repaired") && !o.belongsToSite(open.ID):
 		return "its hosts are repaired, but no apply continues a manual edit"
 	// Docs: "A stopped rollout doesn't continue with values that have failed until"
-	case strings.Contains(open.Reason, "no host has passed") && o.withholdsFailedValue(open.ID):
+	case strings.Contains(open.Reason, "no host has passed") &&
+		(o.withholdsFailedValue(open.ID) || o.withholdsHandledValue(open.ID)):
 		return "a failed host was spared a harmless value that other hosts should have"
 	}
 

@@ -102,17 +102,18 @@ type quarantine struct {
 // oracle follows a cluster, and fails the test when it breaks an invariant.
 type oracle struct {
 	*cluster
-	revisions    []*revision
-	rollouts     []*trackedRollout
-	selections   map[string]*selection // by the ID of the rollout
-	quarantines  []quarantine
-	suspects     []suspect
-	failedValues []failedValue
-	migrations   []migration
-	overrides    []int // the revisions that each site overrides
-	editsRepair  bool  // edits are sent as an apply with repairs
-	hadObstacle  bool  // some machine has had an obstacle
-	hasReapplied bool  // someone has asked hosts to reapply their desired state
+	revisions     []*revision
+	rollouts      []*trackedRollout
+	selections    map[string]*selection // by the ID of the rollout
+	quarantines   []quarantine
+	suspects      []suspect
+	handledValues map[*machine]handledValues
+	failedValues  []failedValue
+	migrations    []migration
+	overrides     []int // the revisions that each site overrides
+	editsRepair   bool  // edits are sent as an apply with repairs
+	hadObstacle   bool  // some machine has had an obstacle
+	hasReapplied  bool  // someone has asked hosts to reapply their desired state
 
 	isStaged     bool              // Prod is promoted from Staging
 	moments      []moment          // one for each operation since then

@@ -202,6 +202,8 @@ func newOracle(c *cluster, seen map[string]int) *oracle {
 		started:     map[int]string{},
 		numbered:    map[int]*revision{},
 		seen:        seen,
+
+		handledValues: map[*machine]handledValues{},
 	}
 
 	initial := initialState()

@@ -252,11 +252,59 @@ func (o *oracle) withholdsFailedValue(id string) bool {
 	})
 }
 
+// handledValues follows the setting v on one machine. Every application has a handler for v, so a machine can fail with
+// a value that none of its files shows.
+type handledValues struct {
+	sent    []string // the values that its last order may have had
+	working []string // the same for the last order that has succeeded
+	failed  []string
+}
+
+// recordHandledValues is like recordFailedValues, for handledValues.
+func (o *oracle) recordHandledValues(m *machine) {
+	values := o.handledValues[m]
+	if !m.hasFailed {
+		values.working = values.sent
+	}
+
+	for _, value := range values.sent {
+		if m.hasFailed && !slices.Equal(values.working, []string{value}) {
+			values.failed = append(values.failed, value)
+		}
+	}
+
+	values.sent = nil
+	for includes := range o.views(m) {
+		values.sent = model.Union(values.sent, []string{stateOf(o.revisions, includes).setting(m, "v")})
+	}
+
+	o.handledValues[m] = values
+}
+
+// withholdsHandledValue is like withholdsFailedValue, for handledValues.
+func (o *oracle) withholdsHandledValue(id string) bool {
+	newest := map[model.RolloutState][]string{}
+	var failed []string
+	for _, h := range o.rolloutHosts(id) {
+		m := o.machine(h.Host)
+		head := o.latest()
+		if m.env == "Prod" {
+			head = o.prodHead()
+		}
+
+		newest[h.State] = append(newest[h.State], head.setting(m, "v"))
+		failed = append(failed, o.handledValues[m].failed...)
+	}
+
+	return slices.ContainsFunc(failed, func(value string) bool {
+		isAwaited := slices.Contains(newest[model.RolloutPending], value)
+		return isAwaited && !slices.Contains(newest[model.RolloutSucceeded], value)
+	})
+}
+
 // shouldHave reports whether a value is in the newest desired state of a machine.
 func (o *oracle) shouldHave(m *machine, f failedValue) bool {
-	// Every application has a handler for v, even if its file doesn't show the value.
-	has := func(d desired) bool { return f.isIn(d.render(m)) || d.setting(m, "v") == f.value }
-	return has(o.latest()) || (m.env == "Prod" && has(o.prodHead()))
+	return f.isIn(o.latest().render(m)) || (m.env == "Prod" && f.isIn(o.prodHead().render(m)))
 }
 
 // awaitsNewHosts reports whether a rollout would release a setting with a failed value, which only the failed machine's
