@@ -160,3 +160,11 @@ func TestFailedHostTriesAgainOnceItHasANewMachine(t *testing.T) {
 	s.expectFinishedBy(apply())
 	s.expectFile("web", "T1 v2 w1", s.prodHosts()...)
 }
+
+func TestUnrelatedSettingOfTheFailedHostDoesNotBarACorrection(t *testing.T) {
+	s := newShop(t)
+	s.do(apply(setTemplate("web", "T1 ${v} ${x}")))
+	s.do(apply(set(prod, "v", "v2"), setTemplate("motd", bad)).with("canary=p1"))
+	s.expectFinishedBy(apply(set(s.p1.path(), "x", "x1"), setTemplate("motd", "M2")))
+	s.expectFile("web", "T1 v2 x0", s.p2, s.p3)
+}

@@ -305,8 +305,19 @@ func (e *evidence) repeats(f failure, from, to plan.HostValues) bool {
 		return false
 	}
 
+	// Values that have each passed may still fail together. A new version of some suspect is the likelier explanation.
+	hasNewVersion := slices.ContainsFunc(f.suspects, func(appID string) bool {
+		values, isInstalled := to[appID]
+		return isInstalled && values.Version != f.values[appID].Version
+	})
+
 	for _, appID := range f.suspects {
-		for _, isIn := range partsOf(f.values[appID]) {
+		parts := partsOf(f.values[appID])
+		if !hasNewVersion {
+			parts = append(parts, f.values[appID].HasSameSettings)
+		}
+
+		for _, isIn := range parts {
 			hasPassed := func(w *witness) bool { return e.knows(w, appID) && isIn(w.values()[appID]) }
 			isOld := isIn(from[appID]) || (f.before != nil && isIn(f.before[appID]))
 			if isIn(to[appID]) && !isOld && !e.hasWitness(hasPassed) {
@@ -318,12 +329,10 @@ func (e *evidence) repeats(f failure, from, to plan.HostValues) bool {
 	return false
 }
 
-// partsOf returns a test for each possible cause of a failure: the application's version, each of its settings, and
-// their combination.
+// partsOf returns a test for each possible cause of a failure: the application's version, and each of its settings.
 func partsOf(failed plan.Values) []func(plan.Values) bool {
 	parts := []func(plan.Values) bool{
 		func(other plan.Values) bool { return other.Version == failed.Version },
-		failed.HasSameSettings,
 	}
 	for key, value := range failed.Settings {
 		parts = append(parts, func(other plan.Values) bool { return other.Settings[key].Equal(value) })
