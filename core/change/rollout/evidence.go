@@ -312,6 +312,11 @@ func (e *evidence) repeats(f failure, from, to plan.HostValues) bool {
 	})
 
 	for _, appID := range f.suspects {
+		// The lack of an application is to blame only if the failed turn has removed it.
+		if _, had := f.values[appID]; !had && !changedApplications(e.r, f.row)[appID] {
+			continue
+		}
+
 		parts := partsOf(f.values[appID])
 		if !hasNewVersion {
 			parts = append(parts, f.values[appID].HasSameSettings)
