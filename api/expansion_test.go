@@ -548,6 +548,49 @@ func TestPlanningWithPastVersionsStaysWithinTheMemoryLimit(t *testing.T) {
 	}
 }
 
+func TestDryRunOfAnActionWithLargeTasksShowsFewerHosts(t *testing.T) {
+	testenv.RequireLong(t)
+	w := newSiteWithLargeTasks(t)
+	w.expectWithinMemory("POST", runOnHosts+"?dry_run=true", `{"q": "h*", "action": "install", "application": "b"}`,
+		200, `"leftOut":1`)
+}
+
+func TestHostBeyondTheTaskBudgetIsLeftOutButChecked(t *testing.T) {
+	testenv.RequireLong(t)
+	w := newSiteWithLargeTasks(t)
+	dryRun := func() (plan model.Plan) {
+		body := siteDeclaring(`{"type": "role", "name": "r", "document": {"q": "name:h*", "applications": ["b"]}}`)
+		response := w.serveDirectly(exchange{method: "POST", path: siteApply + "?dry_run=true", body: body})
+		if err := json.Unmarshal(response.Body.Bytes(), &plan); err != nil || plan.Count != 19 || plan.LeftOut != 1 {
+			t.Fatalf("%d of %d hosts are left out, want 1 of 19: %.200s", plan.LeftOut, plan.Count, response.Body)
+		}
+
+		return plan
+	}
+
+	before := dryRun()
+	w.write("POST", waveEnv+"/hosts/h18/settings/", `{"key": "large", "value": {"not": "text"}}`)
+	after := dryRun()
+	if after.ID == before.ID {
+		t.Error("the plan's ID doesn't cover the last host")
+	}
+
+	if len(after.Refused) != 1 || after.Refused[0].Hosts[0] != "Dev/h18" {
+		t.Errorf("the plan refuses %v, want the last host", after.Refused)
+	}
+}
+
+// newSiteWithLargeTasks returns a site with 19 hosts, and an application b whose tasks would take 1.9 MB on each.
+func newSiteWithLargeTasks(t *testing.T) *waveSite {
+	w := newWaveSite(t, 19)
+	w.replaceAPI(3 * time.Minute)
+	w.write("POST", inAcme+"/settings/", `{"key": "large", "value": "`+strings.Repeat("x", 60_000)+`"}`)
+	commands := jsonItems(32, `{"collection": "commands", "name": "c#",
+		"attributes": {"run": "true", "check": "false", "environment": {"A": "${_host.name} ${large}"}}}`)
+	w.write("POST", inAcme+"/applications/", `{"name": "b", "format": 2, "resources": [`+commands+`]}`)
+	return w
+}
+
 const largeApplication = inAcme + "/applications/a"
 
 func commandVersion(number int) string {

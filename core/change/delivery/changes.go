@@ -71,6 +71,8 @@ func storeDraft(tx *state.Tx, host *model.HostRow, change *model.Change, draft p
 		return err
 	}
 
+	chargeTaskBudgets(tx, draft)
+
 	// Remember the host's secret values, so that they stay masked in its output after they change.
 	if len(draft.Secrets) > 0 {
 		if err := agents.RecordSecrets(tx, host); err != nil {

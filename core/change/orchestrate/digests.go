@@ -19,7 +19,7 @@ import (
 // hashes that depend on secrets, so never show them to users.
 type Digests map[string]string
 
-// digestBatch is how many hosts of deferred plans are held in memory at once.
+// digestBatch is how many hosts of deferred plans are held in memory at most.
 const digestBatch = 50
 
 // DigestHosts returns the digests of all hosts that a dry run changes or deletes. It renders every host's files, but
@@ -48,29 +48,23 @@ func DigestHosts(ctx context.Context, tx *state.Tx) (Digests, error) {
 	}
 
 	// Discard each batch's changes before planning the next, which bounds the memory.
-	for batch := range slices.Chunk(ids, digestBatch) {
-		if err := tx.RunAndDiscard(func() error { return digestDeferred(ctx, tx, batch, digests) }); err != nil {
+	for len(ids) > 0 {
+		err := tx.RunAndDiscard(func() error {
+			planned, err := planFirstHosts(ctx, tx, ids[:min(len(ids), digestBatch)])
+			if err != nil {
+				return err
+			}
+
+			batch := ids[:planned]
+			ids = ids[planned:]
+			return addDigests(tx, batch, digests)
+		})
+		if err != nil {
 			return nil, err
 		}
 	}
 
 	return digests, nil
-}
-
-// digestDeferred runs all deferred plans for the given hosts, and then adds their digests.
-func digestDeferred(ctx context.Context, tx *state.Tx, ids []string, digests Digests) error {
-
-	for _, id := range ids {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-
-		if err := delivery.PlanAhead(tx, id); err != nil {
-			return err
-		}
-	}
-
-	return addDigests(tx, ids, digests)
 }
 
 // DigestHost returns the digest of what a dry run has queued for one host, or "" for nothing. It may write to tx.

@@ -29,9 +29,9 @@ const (
 // changes with the differences in its files. Only hosts for which mayRead returns true are included. Secrets, and
 // anything that the permission check see hides, are masked.
 //
-// The first maxDryRunHosts hosts are planned and shown, and the rest are only counted. For a machine that is about to
-// be provisioned, the plan shows the files rendered for it and what will be installed once its agent has enrolled.
-// DryRun writes to tx, and stops when ctx ends.
+// The first maxDryRunHosts hosts are planned and shown, or fewer if their changes are large. The rest are only counted.
+// For a machine that is about to be provisioned, the plan shows the files rendered for it and what will be installed
+// once its agent has enrolled. DryRun writes to tx, and stops when ctx ends.
 func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool, see resolve.See) (model.Plan, error) {
 	out := model.Plan{
 		DryRun:     true,
@@ -75,13 +75,12 @@ func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool
 	})
 
 	// The write may have left its hosts to a deferred plan, or to their turns. Plan the ones that we show.
-	shown := places[:min(len(places), maxDryRunHosts)]
-	for _, place := range shown {
-		if err := delivery.PlanAhead(tx, place.host.ID); err != nil {
-			return out, err
-		}
+	planned, err := planFirstHosts(ctx, tx, firstHostIDs(places, maxDryRunHosts))
+	if err != nil {
+		return out, err
 	}
 
+	shown := places[:planned]
 	for _, place := range places {
 		out.Environments = append(out.Environments, place.env)
 	}
@@ -100,6 +99,31 @@ func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool
 
 	refuseConflicts(&out)
 	return out, checkUnshownHosts(ctx, tx, &out, places[len(shown):], see)
+}
+
+// planFirstHosts calls delivery.PlanAhead for hosts until their changes exhaust a delivery.TaskBudget. It returns how
+// many it has planned, which is at least one unless ids is empty.
+func planFirstHosts(ctx context.Context, tx *state.Tx, ids []string) (int, error) {
+	budget := delivery.NewTaskBudget(tx)
+	for i, id := range ids {
+		if err := ctx.Err(); err != nil {
+			return 0, err
+		}
+
+		if budget.IsExhausted() {
+			return i, nil
+		}
+
+		if err := delivery.PlanAhead(tx, id); err != nil {
+			return 0, err
+		}
+	}
+
+	return len(ids), nil
+}
+
+func firstHostIDs(places []hostPlace, limit int) []string {
+	return slicesx.Map(places[:min(len(places), limit)], func(p hostPlace) string { return p.host.ID })
 }
 
 // review is a note that a dry run is for the approver of a stored request.
@@ -125,12 +149,19 @@ func checkUnshownHosts(ctx context.Context, tx *state.Tx, out *model.Plan, place
 	start := time.Now()
 	places = distinctHostsFirst(tx.Untracked(), places)
 	for len(places) > 0 && out.Refused == nil && time.Since(start) <= maxDryRunCheck {
-		batch := places[:min(len(places), batchSize)]
-		if err := tx.RunAndDiscard(func() error { return checkHosts(ctx, tx, out, batch, see) }); err != nil {
+		err := tx.RunAndDiscard(func() error {
+			planned, err := planFirstHosts(ctx, tx, firstHostIDs(places, batchSize))
+			if err != nil {
+				return err
+			}
+
+			batch := places[:planned]
+			places = places[planned:]
+			return checkHosts(ctx, tx, out, batch, see)
+		})
+		if err != nil {
 			return err
 		}
-
-		places = places[len(batch):]
 	}
 
 	unchecked := slicesx.Map(places, func(p hostPlace) string { return p.env + "/" + p.host.Name })
@@ -140,16 +171,12 @@ func checkUnshownHosts(ctx context.Context, tx *state.Tx, out *model.Plan, place
 	return nil
 }
 
-// checkHosts plans the given hosts. It adds their new secrets to out, and to out.Refused each one with a step that is
-// certain to fail.
+// checkHosts adds the new secrets of planned hosts to out, and to out.Refused each one with a step that is certain to
+// fail.
 func checkHosts(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see resolve.See) error {
 	machines := delivery.NewMachines(tx)
 	for _, p := range places {
 		if err := ctx.Err(); err != nil {
-			return err
-		}
-
-		if err := delivery.PlanAhead(tx, p.host.ID); err != nil {
 			return err
 		}
 
@@ -235,7 +262,7 @@ type hostPlace struct {
 func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []hostPlace, see resolve.See) error {
 	byHost := map[string][]*model.Change{}
 	for _, c := range delivery.PlannedChanges(tx) {
-		byHost[c.HostID] = append(byHost[c.HostID], lookup.WithTasks(tx, c))
+		byHost[c.HostID] = append(byHost[c.HostID], c)
 	}
 
 	budget := plan.MaxDryRunDiffs // shared by all hosts
@@ -261,6 +288,9 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 
 		doc := model.PlanHost{ID: place.host.ID, Environment: place.env, Host: place.host.Name, Changes: []model.PlanChange{}}
 		changes := agents.ByNumber(byHost[place.host.ID])
+		for i, change := range changes {
+			changes[i] = lookup.WithTasks(tx, change)
+		}
 
 		// Nothing is queued for a new machine until its agent enrolls, so plan what it would receive then.
 		if machine := machines[place.host.ID]; machine != nil {

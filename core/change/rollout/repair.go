@@ -127,7 +127,12 @@ func (p *Repairs) newRollout(tx *state.Tx, waves model.Waves) (_ *model.RolloutR
 // differences.
 func (p *Repairs) Preview(tx *state.Tx) error {
 	ids := slices.Sorted(maps.Keys(p.work))
+	budget := delivery.NewTaskBudget(tx)
 	for _, id := range ids[:min(len(ids), maxTried)] {
+		if budget.IsExhausted() {
+			break
+		}
+
 		// The files of a failed host may not render, which would count against the edits.
 		host, ok := state.Get[model.HostRow](tx, id)
 		if !ok || hasFailures(tx, id) {

@@ -304,14 +304,17 @@ func (w World) try(tx *state.Tx, ro *model.RolloutRow, ids []string, canary stri
 
 // preview runs a rollout's action in the dry run tx, and returns a plan that lists the selected hosts and groups the
 // skipped and refused ones by reason. Rendering is expensive, so only the first maxTried hosts that are not skipped are
-// tried. The others are counted in LeftOut and assumed to change, unless the action doesn't apply to them.
+// tried, or fewer if their changes are large. The others are counted in LeftOut and assumed to change, unless the
+// action doesn't apply to them.
 func (w World) preview(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow) model.Plan {
 	out := model.Plan{Description: ro.Title}
+	budget := delivery.NewTaskBudget(tx)
 	tried := 0
+	isFull := false
 	for _, host := range hosts {
 		name := lookup.EnvironmentName(tx, host.EnvID()) + "/" + host.Name
 		out.Selected = append(out.Selected, name)
-		if tried >= maxTried && !actionOf(ro).executes() { // a command renders nothing
+		if isFull && !actionOf(ro).executes() { // a command renders nothing
 			if err := w.checkApplies(tx, ro, host); isMiss(err) {
 				out.Missed = addToGroup(out.Missed, err.Error(), name)
 			} else {
@@ -333,6 +336,7 @@ func (w World) preview(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRo
 		}
 
 		tried++
+		isFull = isFull || tried >= maxTried || budget.IsExhausted()
 		if err != nil {
 			out.Refused = addToGroup(out.Refused, err.Error(), name)
 		} else {
