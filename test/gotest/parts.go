@@ -271,7 +271,8 @@ func fullParts() []part {
 			tests: []selector{
 				load("./..."),
 				untagged("./test/bench/..."),
-				untagged("./api", "TestLargestRequestsStayWithinTheMemoryLimit", "TestPlanningWithPastVersions*"),
+				untagged("./api", "TestLargestRequestsStayWithinTheMemoryLimit", "TestPlanningWith*MemoryLimit",
+					"TestDryRunOfAnActionWithLargeTasks*", "TestHostBeyondTheTaskBudget*"),
 			},
 		},
 		{

@@ -58,6 +58,12 @@ func chargeTaskBudgets(tx *state.Tx, draft plan.Draft) {
 	for i := range draft.Tasks {
 		task := &draft.Tasks[i]
 		memory.tasks += bytesPerTask + len(task.Description) + len(task.Resource) + len(task.Origin.Name)
+
+		// A template could compare a secret with a guess, and show the result in the number of hosts that are left out.
+		if task.Secret {
+			continue
+		}
+
 		memory.tasks += len(task.Want) + len(task.Args) + len(task.Watch) + len(task.Fail)
 		if content, ok := draft.Contents[i]; ok {
 			memory.files[task.Content] = len(content)
