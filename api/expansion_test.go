@@ -580,6 +580,24 @@ func TestHostBeyondTheTaskBudgetIsLeftOutButChecked(t *testing.T) {
 	}
 }
 
+func TestPlanningWithManyFailedChangesStaysWithinTheMemoryLimit(t *testing.T) {
+	testenv.RequireLong(t)
+	w := newWaveSite(t, 1)
+	host := w.Names[0]
+	w.write("POST", inAcme+"/settings/", `{"key": "large", "value": "`+strings.Repeat("x", 60_000)+`"}`)
+	for i := range 32 {
+		name := fmt.Sprint("b", i)
+		commands := jsonItems(32, `{"collection": "commands", "name": "`+name+`c#",
+			"attributes": {"run": "true", "check": "false", "environment": {"A": "${large}"}}}`)
+		w.replaceAPI(time.Minute)
+		w.write("POST", inAcme+"/applications/", `{"name": "`+name+`", "format": 2, "resources": [`+commands+`]}`)
+		w.write("POST", waveEnv+"/hosts/"+host+"/applications/", `{"application": "`+name+`"}`)
+		w.Finish(w.IDs[host], 0)
+	}
+
+	w.changePortWithinMemory()
+}
+
 // newSiteWithLargeTasks returns a site with 19 hosts, and an application b whose tasks would take 1.9 MB on each.
 func newSiteWithLargeTasks(t *testing.T) *waveSite {
 	w := newWaveSite(t, 19)
