@@ -50,6 +50,10 @@ func (org Organization) Compare(ctx context.Context, req model.SiteRequest) (*Co
 	}
 
 	c := &Comparison{org: org, request: req, budget: memory, owners: readOwners(org.State, org.Row.ID, req)}
+	if req.Hotfix == "" {
+		c.inferRenames(local)
+	}
+
 	wanted := &interest{hosts: map[string][]string{}, contents: map[TypedName]bool{}, owners: c.owners}
 	wanted.add(local)
 	wanted.add(base)

@@ -7,7 +7,9 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/core/archive"
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/selector"
 )
 
@@ -63,6 +65,35 @@ func namesInSelector(v any) (used []TypedName) {
 	}
 
 	return used
+}
+
+// inferRenames sets RenamedFrom for each application of a site that returns to an earlier name, if the site would
+// otherwise replace it. A git revert of a rename has no renamedFrom, and must not uninstall anything.
+func (c *Comparison) inferRenames(site *Tree) {
+	isNamed := map[TypedName]bool{}
+	for _, o := range site.all().Objects {
+		isNamed[TypedName{o.Type.Name, o.Name}] = true
+		isNamed[TypedName{o.Type.Name, o.RenamedFrom}] = true
+	}
+
+	r := c.org.State
+	exists := func(name string) bool {
+		return state.Any[model.ApplicationRow](r, model.ObjectNamed(c.org.Row.ID, name))
+	}
+	for _, o := range site.Objects {
+		if o.Type.Name != "application" || exists(o.Name) || exists(o.RenamedFrom) {
+			continue
+		}
+
+		for _, id := range revision.FormerApplications(r, c.org.Row.ID, o.Name) {
+			app, ok := state.Get[model.ApplicationRow](r, id)
+			if ok && c.owned[id] && !isNamed[TypedName{o.Type.Name, app.Name}] {
+				o.RenamedFrom = app.Name
+				isNamed[TypedName{o.Type.Name, app.Name}] = true
+				break
+			}
+		}
+	}
 }
 
 // withRenames returns the server's tree t with the paths that its objects have after the renames in a site, so that a

@@ -27,8 +27,8 @@ type RevisionRow struct {
 	// which writes each host's rows in its turn.
 	Before string `json:"before,omitempty"`
 	After  string `json:"after,omitempty"`
-	// DeletedApps has the IDs of the applications that it has deleted, by name.
-	DeletedApps map[string]string `json:"deletedApps,omitempty"`
+	// FormerApps has the IDs of the applications that it has deleted or renamed, by their earlier names.
+	FormerApps map[string]string `json:"formerApps,omitempty"`
 
 	Rollout    string `json:"rollout,omitempty"`    // ID of the rollout that delivers it; "" if it changed no machine
 	Canceled   bool   `json:"canceled,omitempty"`   // it was removed from the desired state before its release
@@ -74,7 +74,7 @@ func (*RevisionRow) Table() string { return "revision" }
 func (r *RevisionRow) Key() string { return RevisionKey(r.OrgID, r.ID) }
 
 // Ranges lists the revision under its organization and in order of age, and among the undone revisions if it was
-// canceled or reverted. It is also listed under each application that it has deleted.
+// canceled or reverted. It is also listed under each name in FormerApps.
 func (r *RevisionRow) Ranges() []string {
 	newestFirst := fmt.Sprintf("%016x%s", ^uint64(r.Created.UnixNano()), r.ID)
 	ranges := []string{ObjectsOf(r.OrgID), RevisionsByAge(r.OrgID) + newestFirst}
@@ -82,8 +82,8 @@ func (r *RevisionRow) Ranges() []string {
 		ranges = append(ranges, UndoneRevisionsOf(r.OrgID))
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(r.DeletedApps)) {
-		ranges = append(ranges, RevisionsDeleting(r.OrgID, name))
+	for _, name := range slices.Sorted(maps.Keys(r.FormerApps)) {
+		ranges = append(ranges, RevisionsWithFormerApp(r.OrgID, name))
 	}
 
 	return ranges
@@ -101,8 +101,8 @@ func RevisionsByAge(orgID string) string { return "age/" + orgID + "/" }
 // UndoneRevisionsOf returns the range of an organization's canceled and reverted revisions.
 func UndoneRevisionsOf(orgID string) string { return "undone/" + orgID }
 
-// RevisionsDeleting returns the range of the revisions that have deleted an application with a name.
-func RevisionsDeleting(orgID, name string) string { return "deletes/" + orgID + "/" + name }
+// RevisionsWithFormerApp returns the range of the revisions that have a name in FormerApps.
+func RevisionsWithFormerApp(orgID, name string) string { return "formerapp/" + orgID + "/" + name }
 
 // Anchors remembers which organization, environments and host a link or selector named when a revision was recorded. It
 // maps "table/ID" to the name at that time. Names are not versioned, so this lets an older row follow a rename. Only

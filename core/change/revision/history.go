@@ -28,7 +28,7 @@ func Record(tx *state.Tx, row *model.RevisionRow, diff Diff) (err error) {
 		}
 
 		row.Edit = diff.Edit(tx)
-		row.DeletedApps = diff.deletedApplications(tx)
+		row.FormerApps = diff.formerApplications(tx)
 	}
 
 	if row.EditsTrack() {

@@ -8,7 +8,7 @@ import (
 )
 
 // FormerID returns the ID that a new object must take because hosts may know an object with its name, or "". That
-// object is in another track or an unreleased version, or is an application that a stored revision has deleted.
+// object is in another track or an unreleased version, or is an application that a stored revision remembers.
 //
 // Git has only names. If a commit deletes an application and its revert creates it again, both must mean the same one,
 // or a host that has missed the first commit would uninstall it and install it again. The same goes for an application
@@ -20,11 +20,7 @@ func FormerID(tx *state.Tx, orgID, table, name string) string {
 	}
 
 	if table == tableApplication {
-		deletions := slices.Values(state.List[model.RevisionRow](tx.Before(), model.RevisionsDeleting(orgID, name)))
-		newestFirst := func(a, b *model.RevisionRow) int { return b.Created.Compare(a.Created) }
-		for _, deletion := range slices.SortedFunc(deletions, newestFirst) {
-			ids = append(ids, deletion.DeletedApps[name])
-		}
+		ids = append(ids, FormerApplications(tx.Before(), orgID, name)...)
 	}
 
 	// An object that was renamed has kept its ID.
@@ -37,10 +33,28 @@ func FormerID(tx *state.Tx, orgID, table, name string) string {
 	return ""
 }
 
-// deletedApplications returns the IDs of the applications that a diff deletes, by name.
-func (d Diff) deletedApplications(r state.Reader) (ids map[string]string) {
+// FormerApplications returns the IDs of the applications that have lost a name in a stored revision, because they were
+// deleted or renamed. The latest comes first.
+func FormerApplications(r state.Reader, orgID, name string) (ids []string) {
+	revisions := slices.Values(state.List[model.RevisionRow](r, model.RevisionsWithFormerApp(orgID, name)))
+	newestFirst := func(a, b *model.RevisionRow) int { return b.Created.Compare(a.Created) }
+	for _, row := range slices.SortedFunc(revisions, newestFirst) {
+		ids = append(ids, row.FormerApps[name])
+	}
+
+	return ids
+}
+
+// formerApplications returns the value of RevisionRow.FormerApps for a diff.
+func (d Diff) formerApplications(r state.Reader) (ids map[string]string) {
 	for _, name := range d.Names() {
-		if name.Table != tableApplication || d.After.Row(r, name) != nil {
+		if name.Table != tableApplication {
+			continue
+		}
+
+		old, existed := d.Before.Row(r, name).(*model.ApplicationRow)
+		current, exists := d.After.Row(r, name).(*model.ApplicationRow)
+		if !existed || (exists && current.Name == old.Name) {
 			continue
 		}
 
@@ -48,9 +62,7 @@ func (d Diff) deletedApplications(r state.Reader) (ids map[string]string) {
 			ids = map[string]string{}
 		}
 
-		if app, ok := d.Before.Row(r, name).(*model.ApplicationRow); ok {
-			ids[app.Name] = app.ID
-		}
+		ids[old.Name] = old.ID
 	}
 
 	return ids

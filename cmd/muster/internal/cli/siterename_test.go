@@ -65,6 +65,27 @@ func TestRenamedRoleKeepsItsIdentity(t *testing.T) {
 	e.expectNames("setting list --role front", "manual", "size")
 }
 
+func TestRevertedRenameOfAnApplicationIsNotAReplacement(t *testing.T) {
+	t.Parallel()
+	e, site := shopWithRole(t)
+	rename := func(from, to string) {
+		apps := filepath.Join(e.folder, "applications")
+		if err := os.Rename(filepath.Join(apps, from+".yaml"), filepath.Join(apps, to+".yaml")); err != nil {
+			t.Fatal(err)
+		}
+
+		e.edit("roles.yaml", from, to)
+	}
+
+	e.edit("applications/extra.yaml", "format: 2", "format: 2\nrenamedFrom: extra")
+	rename("extra", "more")
+	e.expectUntouched(site, "Dev", "more")
+
+	rename("more", "extra")
+	e.edit("applications/extra.yaml", "renamedFrom: extra\n", "")
+	e.expectUntouched(site, "Dev", "extra")
+}
+
 func TestRenamedApplicationIsNotInstalledAgain(t *testing.T) {
 	t.Parallel()
 	e, site := shopWithRole(t)
