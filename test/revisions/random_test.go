@@ -83,6 +83,22 @@ func TestRandomSequencesKeepTheInvariants(t *testing.T) {
 	}
 }
 
+// These seeds lead to situations that few others do. A change of the generator makes them mean something else.
+func TestRareSequencesKeepTheInvariants(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	for name, seed := range map[string]uint64{
+		"a spared host stands in for a canary that is held back":   151684285466274874,
+		"a load balancer waits for a stopped rollout":              5960671833569263970,
+		"a host fails without an application that it gets later":   14644359049266315318,
+		"an action reaches a host that already has a failed value": 13339274161888026293,
+	} {
+		if result := s.play(t, generate(seed, sequenceLength(seed)), map[string]int{}); result.failure != "" {
+			t.Errorf("%s: %s\n%s", name, result.failure, strings.Join(result.log, "\n"))
+		}
+	}
+}
+
 func TestExemptionsQuoteTheDocumentation(t *testing.T) {
 	words := func(pattern string) string {
 		var all []string
