@@ -401,7 +401,7 @@ func completePlan(c *call, r state.Reader, at scope, plan *model.Plan) {
 		plan.Missed = selection.Missed
 		plan.Refused = selection.Refused
 		plan.Count = selection.Count
-		plan.LeftOut = selection.LeftOut
+		plan.LeftOut = max(plan.LeftOut, selection.LeftOut)
 		plan.Confirm = selection.Confirm
 		plan.Warnings = selection.Warnings
 		plan.Operations = selection.Operations

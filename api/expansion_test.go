@@ -550,14 +550,37 @@ func TestPlanningWithPastVersionsStaysWithinTheMemoryLimit(t *testing.T) {
 
 func TestDryRunOfAnActionWithLargeTasksShowsFewerHosts(t *testing.T) {
 	testenv.RequireLong(t)
-	w := newSiteWithLargeTasks(t)
+	w := newSiteWithLargeTasks(t, 19)
 	w.expectWithinMemory("POST", runOnHosts+"?dry_run=true", `{"q": "h*", "action": "install", "application": "b"}`,
 		200, `"leftOut":1`)
 }
 
+func TestDryRunOfAnActionWithLargeTasksCountsThoseThatReadSecrets(t *testing.T) {
+	testenv.RequireLong(t)
+	w := newSiteWithLargeTasks(t, 100)
+	w.write("PUT", inAcme+"/settings/large", secretSetting("large", strings.Repeat("y", 60_000)))
+
+	// A gate makes the server try the action a second time.
+	w.write("PUT", waveEnv, `{"gates": {"approvalAbove": 200}}`)
+	w.expectWithinMemory("POST", runOnHosts+"?dry_run=true", `{"q": "h*", "action": "install", "application": "b"}`,
+		200, `"leftOut":82`)
+}
+
+func TestHostBeyondTheTaskBudgetIsLeftOutIfItsMachineIsNew(t *testing.T) {
+	testenv.RequireLong(t)
+	w := newMachineSite(t, 1, `{}`)
+	w.addLargeTasks()
+	w.write("POST", inAcme+"/roles/", `{"name": "r", "q": "name:vm*", "applications": ["b"]}`)
+	for i := range 20 {
+		w.write("POST", waveEnv+"/hosts/", fmt.Sprintf(`{"name": "vm%d", "platform": "vms"}`, i))
+	}
+
+	w.expectWithinMemory("POST", runOnHosts+"?dry_run=true", `{"q": "vm*", "action": "provision"}`, 200, `"leftOut":2`)
+}
+
 func TestHostBeyondTheTaskBudgetIsLeftOutButChecked(t *testing.T) {
 	testenv.RequireLong(t)
-	w := newSiteWithLargeTasks(t)
+	w := newSiteWithLargeTasks(t, 19)
 	dryRun := func() (plan model.Plan) {
 		body := siteDeclaring(`{"type": "role", "name": "r", "document": {"q": "name:h*", "applications": ["b"]}}`)
 		response := w.serveDirectly(exchange{method: "POST", path: siteApply + "?dry_run=true", body: body})
@@ -598,15 +621,19 @@ func TestPlanningWithManyFailedChangesStaysWithinTheMemoryLimit(t *testing.T) {
 	w.changePortWithinMemory()
 }
 
-// newSiteWithLargeTasks returns a site with 19 hosts, and an application b whose tasks would take 1.9 MB on each.
-func newSiteWithLargeTasks(t *testing.T) *waveSite {
-	w := newWaveSite(t, 19)
+func newSiteWithLargeTasks(t *testing.T, hosts int) *waveSite {
+	w := newWaveSite(t, hosts)
 	w.replaceAPI(3 * time.Minute)
+	w.addLargeTasks()
+	return w
+}
+
+// addLargeTasks adds an application b whose tasks would take 1.9 MB on each host.
+func (w *waveSite) addLargeTasks() {
 	w.write("POST", inAcme+"/settings/", `{"key": "large", "value": "`+strings.Repeat("x", 60_000)+`"}`)
 	commands := jsonItems(32, `{"collection": "commands", "name": "c#",
 		"attributes": {"run": "true", "check": "false", "environment": {"A": "${_host.name} ${large}"}}}`)
 	w.write("POST", inAcme+"/applications/", `{"name": "b", "format": 2, "resources": [`+commands+`]}`)
-	return w
 }
 
 const largeApplication = inAcme + "/applications/a"

@@ -71,7 +71,7 @@ func storeDraft(tx *state.Tx, host *model.HostRow, change *model.Change, draft p
 		return err
 	}
 
-	chargeTaskBudgets(tx, draft)
+	ChargeTaskBudgets(tx, draft)
 
 	// Remember the host's secret values, so that they stay masked in its output after they change.
 	if len(draft.Secrets) > 0 {

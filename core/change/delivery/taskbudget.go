@@ -13,7 +13,8 @@ const (
 // TaskBudget tells a loop over hosts when a dry run holds enough new tasks and rendered files. The loop must then stop,
 // or discard what it has planned. It doesn't limit a single host, whose templates have their own budget.
 //
-// Equal drafts always count the same, so two runs of a request stop at the same host.
+// Equal drafts always count the same, so two runs of a request stop at the same host. That host reveals nothing about
+// a secret, because an edit is planned with masks for those that its viewer must not learn. See access.Blindfold.
 type TaskBudget struct {
 	tx      *state.Tx
 	earlier int // number of drafts that don't count
@@ -42,14 +43,14 @@ func (b TaskBudget) IsExhausted() bool {
 	return total > taskBudgetBytes
 }
 
-// draftMemory is a note with the estimated size in bytes of a draft that a dry run has stored.
+// draftMemory is a note with the estimated size in bytes of a draft that a dry run has planned.
 type draftMemory struct {
 	tasks int
 	files map[string]int // by digest
 }
 
-// chargeTaskBudgets counts a draft toward all budgets of a dry run. Its contents must have been stored.
-func chargeTaskBudgets(tx *state.Tx, draft plan.Draft) {
+// ChargeTaskBudgets counts a draft toward all budgets of a dry run. Queuing a draft does that already.
+func ChargeTaskBudgets(tx *state.Tx, draft plan.Draft) {
 	if !tx.IsDryRun() {
 		return
 	}
@@ -58,12 +59,6 @@ func chargeTaskBudgets(tx *state.Tx, draft plan.Draft) {
 	for i := range draft.Tasks {
 		task := &draft.Tasks[i]
 		memory.tasks += bytesPerTask + len(task.Description) + len(task.Resource) + len(task.Origin.Name)
-
-		// A template could compare a secret with a guess, and show the result in the number of hosts that are left out.
-		if task.Secret {
-			continue
-		}
-
 		memory.tasks += len(task.Want) + len(task.Args) + len(task.Watch) + len(task.Fail)
 		if content, ok := draft.Contents[i]; ok {
 			memory.files[task.Content] = len(content)

@@ -258,7 +258,8 @@ type hostPlace struct {
 }
 
 // describeHosts appends each shown host to out.Hosts, with the changes that the transaction queued for it and the
-// differences in its files. A host on which nothing would change is omitted, and subtracted from out.Count.
+// differences in its files. A host on which nothing would change is omitted, and subtracted from out.Count. New
+// machines beyond a delivery.TaskBudget are added to out.LeftOut.
 func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []hostPlace, see resolve.See) error {
 	byHost := map[string][]*model.Change{}
 	for _, c := range delivery.PlannedChanges(tx) {
@@ -267,6 +268,7 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 
 	budget := plan.MaxDryRunDiffs // shared by all hosts
 	machines := delivery.NewMachines(tx)
+	installations := delivery.NewTaskBudget(tx)
 	for _, place := range shown {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -286,6 +288,13 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 			Budget:   &budget,
 		}
 
+		hostPlan.NewMachine = machines[place.host.ID] != nil
+		if hostPlan.NewMachine && installations.IsExhausted() {
+			addNewSecrets(out, place.env+"/"+place.host.Name, &hostPlan)
+			out.LeftOut++
+			continue
+		}
+
 		doc := model.PlanHost{ID: place.host.ID, Environment: place.env, Host: place.host.Name, Changes: []model.PlanChange{}}
 		changes := agents.ByNumber(byHost[place.host.ID])
 		for i, change := range changes {
@@ -299,7 +308,6 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 			}
 
 			doc.Machine = hostPlan.Machine()
-			hostPlan.NewMachine = true
 		}
 
 		if len(changes)+len(doc.Machine) == 0 { // nothing would change there
@@ -424,6 +432,7 @@ func planInstallation(tx *state.Tx, host *model.HostRow, machine *model.MachineR
 	view := revision.ViewOf(tx, host.ID)
 	for _, installed := range plan.InstallationsByPosition(view, host.ID) {
 		if draft := plan.Install(view, installed); len(draft.Tasks) > 0 {
+			delivery.ChargeTaskBudgets(tx, draft)
 			out = append(out, &model.Change{
 				HostID:      host.ID,
 				OrderNum:    first + len(out),

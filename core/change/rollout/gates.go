@@ -206,7 +206,12 @@ func (w World) prepareChecks(tx *state.Tx, ro *model.RolloutRow, ids []string, w
 
 	dryRun := state.DryRun(tx.Before(), tx.Actor())
 	tried := *ro
+	budget := delivery.NewTaskBudget(dryRun)
 	for _, id := range ids[:min(len(ids), maxTried)] {
+		if budget.IsExhausted() {
+			break
+		}
+
 		_, _ = w.runAction(dryRun, &tried, id) // a host that fails is not changed
 	}
 

@@ -60,15 +60,20 @@ func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, pre
 	return ro, preview, err
 }
 
-// previewOperations returns what the operations of a run would do on each of its first maxTried hosts. A script is only
-// included for the first host that reaches it.
+// previewOperations returns what the operations of a run would do on each of its first maxTried hosts, or on fewer if
+// their changes are large. A script is only included for the first host that reaches it.
 func (w World) previewOperations(
 	tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow,
 ) (all []model.PlanOperations) {
 	dryRun := state.DryRun(tx.Before(), tx.Actor())
 	scratch := *ro
 	scriptsShown := 0 // number of operations whose scripts were listed for an earlier host
+	budget := delivery.NewTaskBudget(dryRun)
 	for _, h := range hosts[:min(len(hosts), maxTried)] {
+		if budget.IsExhausted() {
+			break
+		}
+
 		operations, _ := w.tryOperations(dryRun, &scratch, h.ID) // World.start has already put any error in the plan
 		for i := range min(scriptsShown, len(operations)) {
 			operations[i].Script = ""
