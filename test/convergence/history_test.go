@@ -52,9 +52,7 @@ type history struct {
 
 func newHistory(w *workstation, e *editor, name string) *history {
 	h := &history{organization: &organization{workstation: w}, editor: e, revisions: map[int]patch{}}
-	identity := "[user]\nname = Alice\nemail = alice@example.org\n[maintenance]\nauto = false\n"
-	h.must(os.WriteFile(filepath.Join(w.home, ".gitconfig"), []byte(identity), 0o600))
-	h.git("init", "--quiet", "--initial-branch=main", "--template=")
+	h.createRepository()
 	h.createSite()
 	h.commit("Create the site")
 
@@ -62,15 +60,6 @@ func newHistory(w *workstation, e *editor, name string) *history {
 	h.saved = map[string]config{staging: h.head.after, prod: h.head.after}
 	h.delivered = map[string]commit{staging: h.head, prod: h.head}
 	return h
-}
-
-func (h *history) git(args ...string) string {
-	out, status := h.run(nil, "git", args...)
-	if status != 0 {
-		h.t.Fatalf("git %s exited with status %d", args[0], status)
-	}
-
-	return out
 }
 
 // commit commits the editor's version of the site.

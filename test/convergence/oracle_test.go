@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/internal/textdiff"
 )
 
 // The oracle derives what a host must have from one commit alone, by the rules in the documentation.
@@ -89,7 +90,8 @@ func (s snapshot) differences(want snapshot) string {
 	var text strings.Builder
 	for _, name := range all.below("") {
 		if s[name] != want[name] {
-			fmt.Fprintf(&text, "\n  %s is %q, want %q", name, s[name], want[name])
+			diff, _ := textdiff.Unified("want", "got", want[name], s[name]) // the files are small
+			fmt.Fprintf(&text, "\n%s differs:\n%s", name, diff)
 		}
 	}
 

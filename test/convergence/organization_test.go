@@ -90,11 +90,28 @@ func (w *workstation) run(env []string, program string, args ...string) (string,
 	return string(out), cmd.ProcessState.ExitCode()
 }
 
+func (w *workstation) git(args ...string) string {
+	out, status := w.run(nil, "git", args...)
+	if status != 0 {
+		w.t.Fatalf("git %s exited with status %d", args[0], status)
+	}
+
+	return out
+}
+
+func (w *workstation) createRepository() {
+	identity := "[user]\nname = Alice\nemail = alice@example.org\n[maintenance]\nauto = false\n"
+	w.must(os.WriteFile(filepath.Join(w.home, ".gitconfig"), []byte(identity), 0o600))
+	w.git("init", "--quiet", "--initial-branch=main", "--template=")
+}
+
 // organization is a tenant with a machine for each host of the site.
 type organization struct {
 	*workstation
 	name     string
 	machines []*machine
+
+	isSimulated bool // its agents run no scripts, and only record packages, services and accounts
 }
 
 // machine is a directory with an agent.
@@ -142,6 +159,10 @@ func (o *organization) install(m *machine, token string) {
 		argv = append(argv, "--bus", node.BusURL())
 	}
 
+	if o.isSimulated {
+		argv = append(argv, "--simulate")
+	}
+
 	m.agent = site.NewProcess(m.name, filepath.Join(m.dir, "log"), argv...)
 	o.must(m.agent.Start())
 	o.t.Cleanup(m.agent.Kill)
@@ -153,11 +174,16 @@ func (o *organization) machinesIn(env string) []*machine {
 
 // muster runs the command line, and returns its output and exit status.
 func (o *organization) muster(args ...string) (string, int) {
-	return o.run([]string{
+	return o.musterAs([]string{"MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + o.cluster.AdminPasswordFile()}, args...)
+}
+
+// musterAs is like muster, with the environment variables of another login.
+func (o *organization) musterAs(login []string, args ...string) (string, int) {
+	return o.run(slices.Concat(login, []string{
 		"MUSTER_SERVER=" + o.cluster.Nodes[0].API(), "MUSTER_ORG=" + o.name,
-		"MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + o.cluster.AdminPasswordFile(),
 		"GOGC=off", "GOMAXPROCS=1", // a command is too short to gain from either
-	}, filepath.Join(o.bin, "muster"), args...)
+		"API_KEY=key-of-the-payment-service", // for testdata/shop
+	}), filepath.Join(o.bin, "muster"), args...)
 }
 
 func (o *organization) mustRun(args ...string) {
@@ -186,7 +212,7 @@ func (o *organization) settle() {
 			}
 		}
 
-		return true, nil
+		return len(hosts.Items) == len(o.machines), nil
 	})
 }
 
