@@ -72,6 +72,24 @@ func (o *Roster) Undelivered(
 	return deliveries
 }
 
+// ReadersOfOutdatedLists returns the set of the IDs of the hosts that may read a list which is about to be updated.
+func (o *Roster) ReadersOfOutdatedLists() map[string]bool {
+	readers := map[string]bool{}
+	for _, list := range o.hostLists() {
+		matching, err := fleet.ListHosts(o.r, o.orgID, list.selector)
+		if err != nil || list.problem != "" || bytes.Equal(model.ToJSON(o.members(list, matching)), list.value) {
+			continue
+		}
+
+		hostIDs, _ := o.findReaders(list)
+		for _, id := range hostIDs {
+			readers[id] = true
+		}
+	}
+
+	return readers
+}
+
 // findReaders returns the IDs of the hosts and the applications that may read a list.
 func (o *Roster) findReaders(list *hostList) (hostIDs, appIDs []string) {
 	delta := &model.Delta{Settings: list.settings}

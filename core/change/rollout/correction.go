@@ -233,6 +233,20 @@ func (s status) followsAnother(r state.Reader) bool {
 	})
 }
 
+// awaitsHostLists reports whether a repair that follows edits has to wait for a host list. A list follows its members
+// with a delay, and its old value may be the reason why a host has failed.
+func (s status) awaitsHostLists(r state.Reader) bool {
+	isAboutToRetry := (isRepair(s.RolloutRow) && s.Wave == 0) || slices.ContainsFunc(s.rows, s.retries)
+	if len(s.After) == 0 || !isAboutToRetry {
+		return false
+	}
+
+	readers := delivery.NewRoster(r, s.OrgID).ReadersOfOutdatedLists()
+	return slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
+		return readers[row.HostID] && hasFailures(r, row.HostID)
+	})
+}
+
 // awaitsFollower reports whether a host's next change is waiting for a rollout that has id in its After list.
 func awaitsFollower(r state.Reader, hostID, id string) bool {
 	first := agents.FirstOpen(r, hostID)

@@ -70,7 +70,7 @@ func (w World) nextWork(r state.Reader, s status) step {
 		return next
 	}
 
-	if s.Halt == model.RolloutPaused || s.followsAnother(r) {
+	if s.Halt == model.RolloutPaused || s.followsAnother(r) || s.awaitsHostLists(r) {
 		return step{} // wait
 	}
 
