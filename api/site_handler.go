@@ -128,15 +128,30 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteRequest) (any, err
 
 	c.siteDigest = state.Digest(model.ToJSON([]any{doc.Site, doc.Hotfix, site.Digest(edits), site.Digest(provisions)}))
 	c.addWarnings(compared.Warnings()[:min(len(compared.Warnings()), maxWarnings)])
-	err = writeSite(c, tx, at, doc, len(edits) > 0, func() error {
-		return compared.Run(tx, edits, func(op site.Operation) (any, error) { return writeSitePart(c, tx, op) })
-	})
+	err = writeSite(c, tx, at, doc, len(edits) > 0, func() error { return runEdits(c, tx, compared, edits) })
 	if err != nil {
 		return nil, err
 	}
 
 	describeApply(c, tx, doc)
 	return afterDelivery(func() (any, error) { return finishSite(c, tx, at, doc, compared, provisions) }), nil
+}
+
+// runEdits makes the edits of a site, and refuses them if they look like an accident.
+func runEdits(c *call, tx *state.Tx, compared *site.Comparison, edits []site.Operation) error {
+	before := tx.UntrackedSnapshot()
+	err := compared.Run(tx, edits, func(op site.Operation) (any, error) { return writeSitePart(c, tx, op) })
+	if err != nil {
+		return err
+	}
+
+	// The reason may name hosts that only the author may see.
+	err = compared.RefuseAccidents(before, tx.Untracked())
+	if err != nil && c.gates.stored != nil {
+		return gate.ErrOutdated()
+	}
+
+	return err
 }
 
 // writeSite calls write, which makes the edits of a site or a hotfix, and then checks them as a whole.

@@ -49,6 +49,7 @@ func (all owners) assume(ids []string) {
 func (c *Comparison) planOwnership(local, server *Tree) {
 	c.unclaimed = map[string]string{}
 	c.dependents = map[string]bool{}
+	c.next.Versions = c.nextVersions(local, server)
 	c.next.Generated = local.all().generatedSettings()
 	maps.Copy(c.next.Fields, c.record.Fields)
 

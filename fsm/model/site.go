@@ -22,6 +22,12 @@ type SiteRequest struct {
 	// ENVIRONMENT/HOST.
 	Destroy []string `json:"destroy,omitempty"`
 
+	// Omitted lists which of the top-level keys "roles" and "hosts" the directory lacks. If that uninstalls applications,
+	// the request is refused, because a file may have been lost.
+	Omitted []string `json:"omitted,omitempty"`
+	// Force allows an edit of a role's selector that leaves the role without hosts in an environment.
+	Force bool `json:"force,omitempty"`
+
 	// ID identifies this apply in the site's record. The server chooses an ID if it is missing.
 	ID string `json:"id,omitempty"`
 	// Base is the ID of the site's last apply, or "none" if there is no such apply. The request is refused if the site
@@ -199,6 +205,9 @@ func (s *Site) Owns(id string) bool {
 type SiteRow struct {
 	OrgID string `json:"orgId"`
 	Site
+	// Versions has digests of the last applied versions, oldest first, with which Muster recognizes a revert. Its keys
+	// are "roles" and "hosts" for all objects of those types, and a role's ID for that role's selector.
+	Versions map[string][]string `json:"versions,omitempty"`
 	// Generated has the paths of the settings that the site declares with generate, such as "roles/db/settings/password".
 	// An apply keeps their values, so changing them causes no warning.
 	Generated []string `json:"generated,omitempty"`

@@ -84,6 +84,7 @@ type Ownership struct {
 	Lost   []string // IDs that the site no longer owns
 
 	// These replace the fields of model.SiteRow.
+	Versions  map[string][]string
 	Generated []string
 	Fields    map[string][]string
 }
@@ -105,6 +106,7 @@ func Record(tx *state.Tx, orgID string, doc model.SiteRequest, owned Ownership, 
 	row.Objects = without(slices.Concat(row.Objects, owned.Gained), owned.Lost)
 	slices.Sort(row.Objects)
 	row.Objects = slices.Compact(row.Objects)
+	row.Versions = owned.Versions
 	row.Generated = owned.Generated
 	replaceFields(tx, row, owned.Fields)
 	if isLast {

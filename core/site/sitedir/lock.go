@@ -39,12 +39,20 @@ func parseLock(text []byte) (lock Lock, err error) {
 // readLock reads the site's LockFile, which is optional.
 func (r *siteReader) readLock() error {
 	text, err := r.file(site.LockFile, maxDocument)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+
+	if err != nil {
 		return err
 	}
 
 	if r.tree.Lock, err = parseLock(text); err != nil {
 		return r.errorf(site.LockFile, "%v: restore the file, or upgrade muster if a newer version wrote it", err)
+	}
+
+	if r.tree.Lock == nil {
+		return r.errorf(site.LockFile, emptyFile)
 	}
 
 	return nil

@@ -243,7 +243,13 @@ func (r *siteReader) document(name string) (*yamldoc.Node, error) {
 		return nil, err
 	}
 
-	return r.Parse(path.Join(r.dir, name), text), nil
+	before := r.Count()
+	n := r.Parse(path.Join(r.dir, name), text)
+	if n.Kind == "null" && r.Count() == before {
+		r.Add(n, emptyFile)
+	}
+
+	return n, nil
 }
 
 // assemble reads all YAML files of the site and merges them into one document, as if everything were written in

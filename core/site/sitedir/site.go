@@ -11,6 +11,7 @@ type Site struct {
 	*site.Tree
 	Dir          string
 	Lock         Lock
+	Omitted      []string          // see model.SiteRequest
 	Declarations []Declaration     // with each owner before its objects
 	Mistakes     []yamldoc.Message // what ReadSitePartly has found
 

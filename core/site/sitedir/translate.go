@@ -32,6 +32,7 @@ const maxSecret = 1 << 20
 func (r *siteReader) translate(top *yamldoc.Node) error {
 	r.tree.Site = top.Get("site").Text()
 	r.tree.Organization = top.Get("organization").Text()
+	r.tree.Omitted = omittedKeys(top)
 	if r.tree.Site == "" {
 		r.Add(top, `"site" is missing: name the site, like site: shop`)
 	} else {
@@ -127,6 +128,7 @@ func (r *siteReader) addTranslated(
 		return err
 	}
 
+	r.checkContentsMerged(o, n)
 	r.translateMachineKeys(o, n)
 	r.validate(top, o, n)
 	r.declare(o, n, r.Count() > before)
@@ -364,6 +366,7 @@ func (r *siteReader) publicText(n *yamldoc.Node) string {
 		r.Add(n, "!text: %s is not UTF-8 text: encode it with base64", name)
 	}
 
+	r.checkMerged(n, "!text: "+name, content)
 	return trimSingleLine(string(content))
 }
 

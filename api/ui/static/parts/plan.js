@@ -208,6 +208,10 @@ export function Plan({ plan }) {
   return html`
     <div class="plan">
       <p role="status"><strong>Plan: ${hosts ? `${count(hosts, "host")} ${effect}` : `no host ${effect}`}</strong></p>
+      ${Object.entries(plan.uninstalls ?? {}).map(
+        ([name, hosts]) => html`<p class="differs">This uninstalls ${name} from ${hostNames(hosts)}.</p>`,
+      )}
+      ${plan.deletedSecrets?.map((path) => html`<p class="differs anywhere">This deletes the secret ${path}.</p>`)}
       ${
         plan.observed > 0 &&
         html`

@@ -29,7 +29,8 @@ muster init. DIR defaults to the current directory.
 
 The command shows the plan, asks for confirmation and waits for the hosts. The server saves either
 all the changes or none. All hosts are changed in one rollout, which uses the waves of their
-environments. If a step is known to fail on a host, the site is refused unless you pass --force.
+environments. Unless you pass --force, the site is refused if a step is known to fail on a host, or
+if a role's new selector matches none of the hosts in an environment where the role had some.
 
 The command also repairs the hosts that don't match the site: it retries failed changes, continues
 stopped rollouts and restores drift. So if it fails, fix the cause and run it again.
@@ -65,7 +66,6 @@ maintenance window.`,
   muster apply --hotfix Prod`,
 		flags: func(f *pflag.FlagSet) {
 			siteFlags(f)
-			f.Bool("force", false, "apply the site even if steps are known to fail on hosts")
 			f.StringP("message", "m", "", "`TEXT` that explains the change (default: the subject of the Git commit)")
 			f.String("hotfix", "", "apply the edits since the last applied commit only to this `ENVIRONMENT`")
 			f.String("base", "",

@@ -30,6 +30,7 @@ func siteFlags(f *pflag.FlagSet) {
 	f.StringSlice("destroy", nil,
 		"allow destroying the machine of this `HOST`, which the site no longer declares; may be repeated")
 	f.Bool("no-repair", false, "deliver only the changes: don't retry failures, continue rollouts or restore drift")
+	f.Bool("force", false, "accept steps that are known to fail, and selectors that leave a role without hosts")
 	f.Bool("take-over", false, "take ownership of objects and settings that another site owns")
 	f.IntSlice("override", nil, "allow the site to bring back this canceled or reverted `REVISION`; may be repeated")
 }
@@ -135,6 +136,8 @@ func newComparison(s *session, dir string, secrets secretMode) (c *comparison, e
 		Objects:    c.local.Encode(c.contents),
 		Only:       s.list("only"),
 		Destroy:    s.list("destroy"),
+		Omitted:    c.local.Omitted,
+		Force:      s.on("force"),
 		Base:       model.NoSiteApply,
 		SiteSource: c.checkout.Source,
 		Exported:   c.checkout.Exported(),

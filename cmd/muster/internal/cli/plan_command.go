@@ -70,7 +70,7 @@ func planDirectory(s *session) error {
 		c.refusal = nil
 	}
 
-	if failure := firstFailure(c.plan); failure != "" && c.refusal == nil {
+	if failure := firstFailure(c.plan); failure != "" && c.refusal == nil && !c.request.Force {
 		c.refusal = model.Errorf(model.Invalid, "%s", failure)
 	}
 
@@ -136,6 +136,10 @@ func printSitePlan(s *session, c *comparison) error {
 	text += c.hostsText()
 	if c.hasWork() && c.plan.ID != "" && c.refusal == nil {
 		flags := "--plan " + c.plan.ID
+		if c.request.Force {
+			flags = "--force " + flags
+		}
+
 		for _, host := range c.request.Destroy {
 			flags = "--destroy " + model.ShellWord(host) + " " + flags
 		}
