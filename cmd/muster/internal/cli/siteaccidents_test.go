@@ -7,8 +7,8 @@ import (
 
 const webRole = "web: {hosts: 'tier=web', applications: [extra]}\n"
 
-// shopWithRole returns the site shop with a role that selects Dev/h00 and Prod/h01.
-func shopWithRole(t *testing.T, more ...string) exported {
+// shopWithTier returns the site shop with a role that selects Dev/h00 and Prod/h01.
+func shopWithTier(t *testing.T, more ...string) exported {
 	e, hosts := shop(t, 2, append([]string{
 		"muster.yaml", strings.Split(shopFile, "hosts:")[0] + "  Prod: {}\n",
 		"applications/extra.yaml", "files: [{path: /x, content: x}]",
@@ -29,7 +29,7 @@ func (e exported) applyEdit(file, old, now string) {
 
 func TestSelectorThatEmptiesARoleIsRefused(t *testing.T) {
 	t.Parallel()
-	e := shopWithRole(t)
+	e := shopWithTier(t)
 	for selector, says := range map[string]string{
 		"tier=wbe":             "in Dev, where the role has h00 (labels: tier=web, zone=a)",
 		"tier=web zone=a":      "in Prod, where the role has h01 (labels: tier=web)",
@@ -56,7 +56,7 @@ func TestSelectorThatEmptiesARoleIsRefused(t *testing.T) {
 
 func TestDeliberateRemovalsNeedNoFlag(t *testing.T) {
 	t.Parallel()
-	e := shopWithRole(t)
+	e := shopWithTier(t)
 	for _, edit := range [][2]string{
 		{"tier=web", "tier=web env:Dev"}, {"tier=web", "tier=web -env:Dev"}, {"[extra]", "[]"}, {webRole, "{}"},
 	} {
@@ -85,7 +85,7 @@ func TestRevertsOfAdditionsNeedNoFlag(t *testing.T) {
 func TestSiteThatHasLostItsRolesIsRefused(t *testing.T) {
 	t.Parallel()
 	const says = `would uninstall extra; nothing was done: restore them, or write "roles: {}"`
-	e := shopWithRole(t)
+	e := shopWithTier(t)
 	e.remove("roles.yaml")
 	e.refuses("", exitConflict, says)
 
@@ -104,7 +104,7 @@ func TestSiteThatHasLostItsHostsIsRefusedIfThatUninstalls(t *testing.T) {
 		"applications: [extra]": false, // a role assigns it too
 		"settings: {port: 81}":  false,
 	} {
-		e := shopWithRole(t, "applications/tool.yaml", "files: [{path: /tool, content: x}]",
+		e := shopWithTier(t, "applications/tool.yaml", "files: [{path: /tool, content: x}]",
 			"roles.yaml", webRole+"kit: {hosts: kit=full, applications: [tool]}", "hosts.yaml", "Dev/spare: {}")
 		e.applyEdit("hosts.yaml", "Dev/spare: {}", "Dev/h00: {"+declared+"}")
 		e.remove("hosts.yaml")
