@@ -83,6 +83,7 @@ func compareSite(c *call, r state.Reader, at scope, doc model.SiteRequest) (*sit
 		}
 	}
 
+	latest := r
 	if doc.Hotfix != "" {
 		track, err := namedTrack(r, at, doc.Hotfix)
 		if err != nil {
@@ -92,7 +93,9 @@ func compareSite(c *call, r state.Reader, at scope, doc model.SiteRequest) (*sit
 		r = revision.Head(r, track.ID)
 	}
 
-	return siteOrganization(c, r, at, author).Compare(c.req.Context(), doc)
+	org := siteOrganization(c, r, at, author)
+	org.Latest = latest
+	return org.Compare(c.req.Context(), doc)
 }
 
 // decodeSite decodes a large body once, however often its transaction runs.

@@ -46,7 +46,7 @@ func operationCall(c *call, op site.Operation) *call {
 
 // siteOrganization returns the organization as viewer may see it in r.
 func siteOrganization(c *call, r state.Reader, at scope, viewer caller) site.Organization {
-	org := site.Organization{Row: at.org, State: r, Grants: viewer.grantsOf(r, at.org.ID)}
+	org := site.Organization{Row: at.org, State: r, Latest: r, Grants: viewer.grantsOf(r, at.org.ID)}
 	org.BodyBytes = len(c.body)
 	org.MayCall = func(route string) bool { return org.Grants.At("", "").Has(c.srv.endpoints[route].need) }
 	org.Read = func(op site.Operation) (any, error) {

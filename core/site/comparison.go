@@ -4,11 +4,9 @@ import (
 	"context"
 	"fmt"
 	"path"
-	"reflect"
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/siterecord"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
@@ -139,7 +137,7 @@ func (c *Comparison) compare(local, server *Tree) {
 	current.Objects = slices.DeleteFunc(slices.Clone(server.Objects), isByRole)
 
 	c.included = server.ids()
-	c.next.Fields = map[string][]string{}
+	c.next.Fields = map[string]model.OwnedFields{}
 	c.ids = map[string]string{}
 	for _, o := range server.Objects {
 		c.ids[o.home] = idIn(o.Doc)
@@ -148,7 +146,7 @@ func (c *Comparison) compare(local, server *Tree) {
 	desired := &Tree{complete: server.complete}
 	onServer := current.byPath()
 	for _, o := range local.Objects {
-		desired.Objects = append(desired.Objects, c.withEmptyFields(o.desiredFor(onServer[o.home], c.foreign), onServer))
+		desired.Objects = append(desired.Objects, c.withOmittedFields(o.desiredFor(onServer[o.home], c.foreign), onServer))
 	}
 
 	// Compare deletes every object that desired lacks, so add a placeholder for each one that must stay.
@@ -160,7 +158,7 @@ func (c *Comparison) compare(local, server *Tree) {
 			continue
 		}
 
-		desired.Objects = append(desired.Objects, c.withEmptyFields(o.withoutContent(), onServer))
+		desired.Objects = append(desired.Objects, c.withOmittedFields(o.withoutContent(), onServer))
 		if c.owned.has(o) {
 			c.spare(o, protected)
 		}
@@ -411,35 +409,4 @@ func (o *Object) withoutContent() *Object {
 	}
 
 	return out
-}
-
-// withEmptyFields returns a copy of o with an explicit empty value for each field that the site owns and omits, so that
-// applying it clears the field. The site owns all fields of an object that it describes completely, and otherwise the
-// fields that it has declared before. onServer has the server's objects by path.
-func (c *Comparison) withEmptyFields(o *Object, onServer map[string]*Object) *Object {
-	server := onServer[o.home]
-	if server == nil || (!o.Whole && c.foreign.has(server)) {
-		return o
-	}
-
-	owned := c.record.Fields[idIn(server.Doc)]
-	if o.Whole {
-		owned = server.Doc.Keys()
-	}
-
-	out := *o
-	empty := spec.EmptyFields(reflect.TypeOf(o.Type.New()).Elem())
-	out.Doc = o.Doc.Clone()
-	if o.Type.Files {
-		empty["files"] = []byte("[]")
-		empty["parameters"] = []byte("[]")
-	}
-
-	for _, key := range owned {
-		if value, err := ordered.Decode(empty[key]); err == nil && !o.Doc.Has(key) && !IsEmpty(server.Doc.Get(key)) {
-			out.Doc.SetValueForKey(key, value)
-		}
-	}
-
-	return &out
 }

@@ -194,7 +194,7 @@ func diffKey(local, server *Object, key string) []Field {
 		return diffList(key, server, local)
 	}
 
-	// Labels are compared exactly. They are replaced as a whole, and a label named "version" is just a label.
+	// Labels are compared exactly. mergeLabels has completed the site's, and one named "version" is just a label.
 	if key == "labels" && local.Type.Name == "host" {
 		if equal(current, desired) || (current == nil && IsEmpty(desired)) {
 			return nil

@@ -77,13 +77,7 @@ func (h Hotfix) IsEmpty() bool { return len(h.changedUnits()) == 0 }
 func (c *Comparison) compareHotfix(h Hotfix, server *Tree) {
 	// The site's record lacks what an earlier hotfix has created, and what the latest state has deleted since.
 	c.assume(server.DeclaredIDs(h.Base))
-	c.record.Fields = map[string][]string{}
-	inBase := h.Base.byPath()
-	for _, o := range server.Objects {
-		if declared := inBase[o.home]; declared != nil {
-			c.record.Fields[idIn(o.Doc)] = declared.declaredFields()
-		}
-	}
+	c.record.Fields = c.fieldsBeforeHotfix(h.Base, server)
 
 	base := *c
 	base.compare(h.Base, server)

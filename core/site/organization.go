@@ -21,6 +21,7 @@ import (
 type Organization struct {
 	Row    *model.OrganizationRow
 	State  state.Reader
+	Latest state.Reader // differs from State only for a hotfix, where State is its environment's version
 	Grants access.Grants
 	// Read returns the document that an operation of the API shows to the caller. All documents come from it, so a site
 	// can't reveal more than the API does.

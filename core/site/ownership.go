@@ -20,15 +20,23 @@ type owners struct {
 	recorded set           // what that record has
 	owned    set           // recorded, and what the site has exported
 	foreign  set           // what all other sites own
+
+	foreignFields map[string]model.OwnedFields // the fields that other sites own in their objects
 }
 
 func readOwners(r state.Reader, orgID string, req model.SiteRequest) owners {
-	all := owners{foreign: set{}}
+	all := owners{foreign: set{}, foreignFields: map[string]model.OwnedFields{}}
 	for _, row := range state.List[model.SiteRow](r, model.ObjectsOf(orgID)) {
 		if row.Name == req.Site {
 			all.record = siterecord.Current(r, row)
-		} else {
-			maps.Copy(all.foreign, newSet(row.Objects))
+			continue
+		}
+
+		maps.Copy(all.foreign, newSet(row.Objects))
+		for id, fields := range row.Fields {
+			if row.Owns(id) {
+				all.foreignFields[id] = fields
+			}
 		}
 	}
 
@@ -76,7 +84,7 @@ func (c *Comparison) planOwnership(local, server *Tree) {
 	last := c.record.LastApply
 	isNewCommit := c.request.Commit != "" && !c.request.Dirty && (c.request.Commit != last.Commit || last.Dirty)
 	c.result.HasWrites = isNewCommit || len(c.differences)+len(c.next.Gained)+len(c.next.Lost) > 0 ||
-		!maps.EqualFunc(c.next.Fields, c.record.Fields, slices.Equal)
+		!maps.EqualFunc(c.next.Fields, c.record.Fields, maps.Equal)
 
 	// Forgetting is not worth a write. Objects that are hidden from the caller may still exist.
 	if c.org.Grants.Everywhere().Has(model.PermEdit) {
@@ -121,37 +129,6 @@ func (c *Comparison) claim(server, local *Object) (conflicts []string) {
 	}
 
 	return conflicts
-}
-
-// claimFields is like claim for the fields of an object. Anyone may claim an empty field by filling it, because
-// clearing it then only undoes that. Other edits don't count, because they may need less permission than clearing does.
-func (c *Comparison) claimFields(server, local *Object) {
-	id := idIn(server.Doc)
-	if local == nil {
-		delete(c.next.Fields, id)
-		return
-	}
-
-	mayClaim := c.mayChange(server) && c.mayDeploy(server)
-	c.recordFields(local, slices.DeleteFunc(local.declaredFields(), func(key string) bool {
-		isFilled := IsEmpty(server.Doc.Get(key)) && !IsEmpty(local.Doc.Get(key))
-		return !mayClaim && !isFilled && !slices.Contains(c.record.Fields[id], key)
-	}))
-}
-
-// recordFields notes the fields that the site declares for an object.
-func (c *Comparison) recordFields(o *Object, fields []string) {
-	delete(c.next.Fields, c.ids[o.home])
-	if !o.Whole && (len(fields) > 0 || o.Type.Name == "host") {
-		c.next.Fields[c.ids[o.home]] = fields
-	}
-}
-
-// declaredFields returns the sorted keys of the object's document, apart from its name and settings.
-func (o *Object) declaredFields() []string {
-	return slices.DeleteFunc(slices.Sorted(slices.Values(o.Doc.Keys())), func(key string) bool {
-		return key == o.Type.NameField || key == "settings"
-	})
 }
 
 // mayChange reports whether the caller may change objects of o's type. A site deletes what it owns, so without this
@@ -209,7 +186,7 @@ const maxDeleted = 1000
 // or nothing else, because a revert can bring their objects back.
 func (c *Comparison) forgetDeleted(server *Tree) {
 	exists := newSet(server.ids())
-	maps.DeleteFunc(c.next.Fields, func(id string, _ []string) bool { return !exists[id] })
+	maps.DeleteFunc(c.next.Fields, func(id string, _ model.OwnedFields) bool { return !exists[id] })
 	deleted := slices.DeleteFunc(slices.Clone(c.record.Objects), func(id string) bool { return exists[id] })
 	if len(deleted) > maxDeleted || len(deleted) == len(c.record.Objects) {
 		c.next.Lost = append(c.next.Lost, deleted...)

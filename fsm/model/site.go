@@ -201,6 +201,15 @@ func (s *Site) Owns(id string) bool {
 	return found
 }
 
+// OwnedFields has the fields that a site owns in one object, by names such as "description" or "labels/role".
+type OwnedFields map[string]OwnedField
+
+// OwnedField says what becomes of a field when its site no longer declares it.
+type OwnedField struct {
+	Earlier string `json:"earlier,omitempty"` // the JSON value that returns; without one, the field is cleared
+	Stays   bool   `json:"stays,omitempty"`   // the site has never changed the field, so it has nothing to undo
+}
+
 // SiteRow is the row of a Site.
 type SiteRow struct {
 	OrgID string `json:"orgId"`
@@ -213,10 +222,10 @@ type SiteRow struct {
 	Generated []string `json:"generated,omitempty"`
 	// Fields has the fields that the site declares, by the IDs of the objects that it describes only in part. Every
 	// declared host has an entry, so that a comparison finds the site's hosts without reading the others.
-	Fields map[string][]string `json:"fields,omitempty"`
+	Fields map[string]OwnedFields `json:"fields,omitempty"`
 	// FormerFields has the earlier entries of Fields that an apply has changed, by the ID of its revision. They count
 	// again if that revision is canceled or reverted.
-	FormerFields map[string]map[string][]string `json:"formerFields,omitempty"`
+	FormerFields map[string]map[string]OwnedFields `json:"formerFields,omitempty"`
 }
 
 // Table names the table of sites.

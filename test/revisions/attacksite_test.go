@@ -90,6 +90,19 @@ func TestSiteOwnsAFieldThatItsAuthorHasFilled(t *testing.T) {
 	}
 }
 
+func TestSiteRestoresALabelThatItsAuthorHasReplaced(t *testing.T) {
+	s := newTeam(t)
+	s.linkToStaging() // so that dana can't claim the host
+	s.do(request{"PUT", s.s1.path(), object{"labels": object{"tier": "web", "rack": "a"}}})
+	env := object{"type": "environment", "name": "Staging"}
+	labels := object{"rack": "b", "debug": "yes"}
+	s.doAs("dana", declare(env, object{"type": "host", "name": "Staging/s1", "document": object{"labels": labels}}))
+	s.doAs("dana", declare(env))
+	if got := fmt.Sprint(get[model.Host](s.cluster, s.s1.path()).Labels); got != "map[rack:a tier:web]" {
+		t.Errorf("the labels are %s", got)
+	}
+}
+
 func TestApprovalElsewhereDoesNotDeclareAHotfixMerged(t *testing.T) {
 	s := newStagedShop(t)
 	const sandbox = org + "/environments/Sandbox"

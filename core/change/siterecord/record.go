@@ -86,7 +86,7 @@ type Ownership struct {
 	// These replace the fields of model.SiteRow.
 	Versions  map[string][]string
 	Generated []string
-	Fields    map[string][]string
+	Fields    map[string]model.OwnedFields
 }
 
 // Record stores what a site owns after an apply. If isLast is set, that apply becomes the site's last one. Record
@@ -125,15 +125,19 @@ func Record(tx *state.Tx, orgID string, doc model.SiteRequest, owned Ownership, 
 // FormerFields keeps only the revisions that can still be undone.
 func Current(r state.Reader, stored *model.SiteRow) model.SiteRow {
 	row := *stored
-	row.Fields = map[string][]string{}
+	row.Fields = map[string]model.OwnedFields{}
 	maps.Copy(row.Fields, stored.Fields)
 
-	row.FormerFields = map[string]map[string][]string{}
-	for revisionID, former := range stored.FormerFields {
+	row.FormerFields = map[string]map[string]model.OwnedFields{}
+	for _, revisionID := range slices.Sorted(maps.Keys(stored.FormerFields)) {
+		former := stored.FormerFields[revisionID]
 		switch revision, ok := state.Get[model.RevisionRow](r, model.RevisionKey(row.OrgID, revisionID)); {
 		case ok && (revision.Canceled || revision.RevertedBy != ""):
 			for id, fields := range former {
-				row.Fields[id] = model.Union(row.Fields[id], fields)
+				merged := model.OwnedFields{}
+				maps.Copy(merged, fields)
+				maps.Copy(merged, row.Fields[id])
+				row.Fields[id] = merged
 			}
 		case ok:
 			row.FormerFields[revisionID] = former
@@ -144,12 +148,12 @@ func Current(r state.Reader, stored *model.SiteRow) model.SiteRow {
 }
 
 // replaceFields sets the fields that a site owns, and remembers the earlier ones for the transaction's revisions.
-func replaceFields(tx *state.Tx, row *model.SiteRow, fields map[string][]string) {
+func replaceFields(tx *state.Tx, row *model.SiteRow, fields map[string]model.OwnedFields) {
 	*row = Current(tx.Before(), row)
 	former := row.Fields
-	maps.DeleteFunc(former, func(id string, old []string) bool {
+	maps.DeleteFunc(former, func(id string, old model.OwnedFields) bool {
 		kept, ok := fields[id]
-		return ok && len(without(old, kept)) == 0
+		return ok && len(without(slices.Collect(maps.Keys(old)), slices.Collect(maps.Keys(kept)))) == 0
 	})
 
 	row.Fields = fields
