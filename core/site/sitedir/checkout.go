@@ -112,7 +112,7 @@ func (c *Checkout) CheckIncludes(ctx context.Context, site string, last model.Si
 		return nil
 	case last.Dirty:
 		problem = fmt.Sprintf("from commit %.7s with uncommitted changes, which this directory may lack", last.Commit)
-		remedy = "get those changes"
+		remedy = "ask " + last.Actor + " to commit them and apply again, even if you already have that commit"
 	default:
 		problem = "from another directory, whose changes this one may lack"
 		remedy = "get those changes"

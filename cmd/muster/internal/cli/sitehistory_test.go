@@ -158,6 +158,22 @@ func TestApplyRefusesToUndoUncommittedChangesOfAnotherCheckout(t *testing.T) {
 	e.expectGreeting("later")
 }
 
+func TestAuthorUnblocksColleaguesByApplyingTheCommitAgain(t *testing.T) {
+	t.Parallel()
+	e, author := shopInGit(t)
+	author.edit("muster.yaml", "hello", "hotfix")
+	e.ok("apply --detach " + author.folder)
+	author.commit("Fix the greeting")
+	e.git("pull", author.folder, "main")
+	e.edit("muster.yaml", "hotfix", "later")
+	e.commit("Change the greeting")
+	e.refuses("", exitConflict, "ask admin to commit them and apply again")
+
+	e.ok("apply --detach " + author.folder)
+	e.ok("apply --detach " + e.folder)
+	e.expectGreeting("later")
+}
+
 func TestApplyRefusesOldCopyOutsideGit(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 0)
