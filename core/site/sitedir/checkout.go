@@ -14,11 +14,12 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// The files in which Muster keeps state in a site's directory. Both have one ID per line.
+// The files in which Muster keeps state in a site's directory. Each has one ID per line.
 const (
 	stateDir     = ".muster"
 	baseFile     = stateDir + "/base"     // the applies that the directory includes, oldest first
 	exportedFile = stateDir + "/exported" // the objects and settings that the directory declared when it was exported
+	originFile   = stateDir + "/origin"   // the last applies of all sites at the time of that export
 )
 
 // maxBases is how many applies baseFile lists. One is not enough: a directory may be applied to several organizations,
@@ -177,9 +178,21 @@ func (c *Checkout) AddBase(id string) error {
 // Exported returns the IDs that SetExported has stored.
 func (c *Checkout) Exported() []string { return c.readIDs(exportedFile) }
 
-// SetExported stores the IDs of the objects and settings that an export has written into the directory. The server has
-// no record of the site until its first apply, which could otherwise not delete what the user has removed since.
-func (c *Checkout) SetExported(ids []string) error { return c.writeIDs(exportedFile, ids) }
+// IsExportOf reports whether the directory was exported while an apply was its site's last one.
+func (c *Checkout) IsExportOf(apply model.SiteApply) bool {
+	return slices.Contains(c.readIDs(originFile), apply.ID)
+}
+
+// SetExported stores the IDs of the objects and settings that an export has written into the directory, and of the
+// applies that it includes. The site's record may lack those objects until the directory's first apply, which could
+// otherwise not delete what the user has removed since.
+func (c *Checkout) SetExported(ids, applies []string) error {
+	if err := c.writeIDs(originFile, applies); err != nil {
+		return err
+	}
+
+	return c.writeIDs(exportedFile, ids)
+}
 
 // readIDs returns the lines of a state file. A file that cannot be read has none, which makes the checks stricter.
 func (c *Checkout) readIDs(name string) []string {

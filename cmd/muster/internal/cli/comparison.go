@@ -149,7 +149,9 @@ func newComparison(s *session, dir string, secrets secretMode) (c *comparison, e
 	if i := slices.IndexFunc(records, func(record model.Site) bool { return record.Name == c.local.Site }); i >= 0 {
 		c.last = records[i].LastApply
 		c.request.Base = cmp.Or(c.last.ID, model.NoSiteApply)
-		c.request.Exported = nil // the first apply has claimed them
+		if !c.checkout.IsExportOf(c.last) {
+			c.request.Exported = nil // the first apply after the export has claimed them
+		}
 	}
 
 	c.request.Merged, err = mergedHotfixes(s, c)

@@ -101,5 +101,5 @@ func exportSite(s *session, dir, org string) error {
 		return nil
 	}
 
-	return checkout.SetExported(tree.DeclaredIDs(exported.Tree))
+	return checkout.SetExported(tree.DeclaredIDs(exported.Tree), export.Applies)
 }

@@ -61,6 +61,18 @@ func TestFirstApplyOfExportedSitePrunesWhatWasRemovedFromIt(t *testing.T) {
 	e.expectNames("setting list", "word")
 }
 
+func TestSecondExportOwnsWhatItAdds(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).writeSite("muster.yaml", "site: acme\norganization: acme\n")
+	e.ok("apply --detach " + e.folder)
+	e.ok("role create old -l label.a:b --detach")
+	e.folder = filepath.Join(e.dir, "exported")
+	e.ok("export " + e.folder)
+	e.edit("muster.yaml", "roles:\n  old:\n    hosts: label.a:b\n", "")
+	e.ok("apply --detach " + e.folder)
+	e.expectNames("role list")
+}
+
 func TestSecondSiteNeedsTakeOver(t *testing.T) {
 	t.Parallel()
 	const role = "all: {hosts: '*', applications: [web]}"
