@@ -115,6 +115,28 @@ func (t *Tree) ExportWarnings() (warnings []string) {
 	return warnings
 }
 
+// ActiveObjects returns the sorted titles of the objects that act without anyone's command: webhooks, notification
+// channels, and workflows with a schedule or a trigger.
+func (t *Tree) ActiveObjects() (titles []string) {
+	for _, o := range t.Objects {
+		has := func(field string) bool { return !IsEmpty(o.Doc.Get(field)) }
+		isActive := false
+		switch {
+		case IsWorkflow(o.Type): // a pause stops only the schedule
+			isActive = has("on") || ((has("schedule") || has("at")) && !has("paused"))
+		case o.Type.Name == "webhook", o.Type.Name == "notification":
+			isActive = !has("paused")
+		}
+
+		if isActive {
+			titles = append(titles, o.Title())
+		}
+	}
+
+	slices.Sort(titles)
+	return titles
+}
+
 // DeclaredIDs returns the IDs of the objects and settings in the server's tree t that a site declares.
 func (t *Tree) DeclaredIDs(site *Tree) (ids []string) {
 	onServer := t.byPath()

@@ -81,6 +81,10 @@ func exportSite(s *session, dir, org string) error {
 
 	if s.on("with-secrets") {
 		s.note("Any secrets are in %s, unencrypted. Git ignores that directory.", filepath.Join(dir, sitedir.SecretsDir))
+		if active := tree.ActiveObjects(); len(active) > 0 {
+			s.warn("once you apply this site to another organization, these will be active in both: %s; "+
+				"pause or remove them in one of the two first", output.OneLine(strings.Join(active, ", ")))
+		}
 	}
 
 	checkout, err := sitedir.OpenCheckout(s.ctx, dir)

@@ -92,6 +92,24 @@ func (sh *shell) fillWithSecrets() *shell {
 	return sh
 }
 
+func TestExportWithSecretsNamesWhatACopyWouldAlsoRun(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).writeSite("muster.yaml", `site: acme
+organization: acme
+workflows:
+  nightly: {steps: [reapply], hosts: "*", schedule: "0 3 * * *"}
+  paused: {steps: [reapply], hosts: "*", schedule: "0 3 * * *", paused: true}
+  manual: {steps: [reapply], hosts: "*"}
+  triggered: {steps: [reapply], hosts: "*", on: [port]}
+webhooks:
+  chat: {serverName: example.org, method: POST, protocol: HTTPS, authenticationMethod: NO_AUTH, events: ["*"]}
+notifications: {mail: {channel: mail, value: '{"to": "ops@example.org"}'}}
+`)
+	e.ok("apply --detach " + e.folder)
+	e.expect("export --with-secrets "+filepath.Join(e.dir, "copy"), exitDone,
+		"active in both: notification channel mail, webhook chat, workflow nightly, workflow triggered;")
+}
+
 func TestExportWithSecretsCopiesAnOrganizationToAnotherCluster(t *testing.T) {
 	t.Parallel()
 	source := newShell(t).fillWithSecrets()
