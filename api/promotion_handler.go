@@ -118,7 +118,16 @@ func promote(c *call, tx *state.Tx, at scope) (_ any, err error) {
 		}
 	}
 
+	addOverriddenHosts(c, tx, at)
 	return change, startRepairs(c, tx, at, rollout.RepairRequest{EnvID: at.env.ID})
+}
+
+// addOverriddenHosts makes a promotion's plan list the hosts that keep a manual setting in place of a site's value.
+func addOverriddenHosts(c *call, tx *state.Tx, at scope) {
+	if c.isDryRun {
+		promoted := revision.Head(tx.Untracked(), revision.TrackOf(tx.Untracked(), at.env.ID))
+		c.selection.LeftAlone = siteOrganization(c, promoted, at, c.caller).OverriddenIn(at.env.ID)
+	}
 }
 
 // repairEnvironment is all that a promotion does if it delivers nothing new. It returns ifIdle, which may be nil, if
@@ -126,6 +135,7 @@ func promote(c *call, tx *state.Tx, at scope) (_ any, err error) {
 func repairEnvironment(c *call, tx *state.Tx, at scope, ifIdle error) (any, error) {
 	c.summary = "had nothing to promote to " + at.env.Name + ", and looked for repairs"
 	change := model.TrackChange{Title: "Nothing to promote to " + at.env.Name}
+	addOverriddenHosts(c, tx, at)
 	if err := startRepairs(c, tx, at, rollout.RepairRequest{EnvID: at.env.ID}); err != nil || len(c.repairs.Planned) > 0 {
 		return change, err
 	}

@@ -14,10 +14,23 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// overridden returns the hosts on which a setting that no site owns takes precedence over one of the site's settings.
-// It reads only the hosts that inherit such a setting.
-func (c *Comparison) overridden(r state.Reader) (groups []model.PlanGroup) {
-	declared, manual := c.competingSettings(r)
+// OverriddenIn returns the hosts of an environment on which a setting that no site owns takes precedence over a site's
+// setting. org.State must be that environment's version of the desired state.
+func (org Organization) OverriddenIn(envID string) []model.PlanGroup {
+	// A promotion delivers the changes of all sites, so they count as one.
+	c := &Comparison{org: org}
+	for _, row := range state.List[model.SiteRow](org.State, model.ObjectsOf(org.Row.ID)) {
+		c.record.Objects = append(c.record.Objects, row.Objects...)
+	}
+
+	c.recorded = newSet(c.record.Objects)
+	return c.overridden(org.State, lookup.SettingOwnerIDs(org.State, org.Row.ID), envID)
+}
+
+// overridden returns the hosts on which a setting that no site owns takes precedence over one of the site's settings
+// in the objects with ownerIDs. It reads only the hosts that inherit such a setting. envID is "" for all environments.
+func (c *Comparison) overridden(r state.Reader, ownerIDs []string, envID string) (groups []model.PlanGroup) {
+	declared, manual := c.competingSettings(r, ownerIDs)
 	hostIDs := set{}
 	for _, rows := range manual {
 		maps.Copy(hostIDs, newSet(hostsOfOwner(r, rows[0].Owner)))
@@ -26,7 +39,7 @@ func (c *Comparison) overridden(r state.Reader) (groups []model.PlanGroup) {
 	byReason := map[string][]string{}
 	for id := range hostIDs {
 		host, ok := state.Get[model.HostRow](r, id)
-		if !ok || !c.org.Grants.At(host.EnvID(), id).Has(model.PermView) {
+		if !ok || (envID != "" && host.EnvID() != envID) || !c.org.Grants.At(host.EnvID(), id).Has(model.PermView) {
 			continue
 		}
 
@@ -46,11 +59,11 @@ func (c *Comparison) overridden(r state.Reader) (groups []model.PlanGroup) {
 type settingsByOwner map[string][]*model.SettingRow
 
 // competingSettings returns the site's settings, and the settings with the same keys that no site owns.
-func (c *Comparison) competingSettings(r state.Reader) (declared, manual settingsByOwner) {
+func (c *Comparison) competingSettings(r state.Reader, ownerIDs []string) (declared, manual settingsByOwner) {
 	owned := newSet(slices.Concat(c.record.Objects, c.next.Gained, slices.Collect(maps.Keys(c.unclaimed))))
 	keys := set{}
 	declared = settingsByOwner{}
-	for _, id := range c.ids {
+	for _, id := range ownerIDs {
 		for _, row := range lookup.SettingRows(r, id) {
 			if owned[row.ID] && c.mayName(r, row) {
 				declared[id] = append(declared[id], row)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/revision"
@@ -19,7 +20,7 @@ func (c *Comparison) Result(r state.Reader) model.SiteComparison {
 	result := c.describe(c.manualEdits())
 	result.HidesSecrets = !c.org.Grants.At("", "").Has(model.PermSecrets)
 	if c.request.Hotfix == "" && len(result.Missing) == 0 {
-		result.Overridden = c.overridden(r)
+		result.Overridden = c.overridden(r, slices.Collect(maps.Values(c.ids)), "")
 	}
 
 	return result

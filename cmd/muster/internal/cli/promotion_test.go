@@ -41,6 +41,25 @@ func stagedShop(t *testing.T) (e exported, hosts *coretest.Site, commit string) 
 	return e, hosts, commit
 }
 
+func TestPromotionNamesItsHostsThatOverrideTheSite(t *testing.T) {
+	t.Parallel()
+	e, hosts, _ := stagedShop(t)
+	for _, host := range []string{"Alpha/h01", "Dev/h02"} {
+		e.expectWhile(hosts.Settle, "setting set greeting pinned --host "+host, exitDone, "")
+	}
+
+	e.edit("muster.yaml", "hello", "second")
+	e.expectWhile(hosts.Settle, "apply "+e.folder, exitDone, "")
+	second := e.newestRevision()
+	e.edit("muster.yaml", "second", "third")
+	e.expectWhile(hosts.Settle, "apply "+e.folder, exitDone, "")
+
+	const want = "Left alone:\n" + `  Alpha/h01  greeting is set to "pinned" on this host, which overrides the site's `
+	e.expectWhile(hosts.Settle, "promote Alpha --yes --to "+second, exitDone, want+`"second"`)
+	e.expectWhile(hosts.Settle, "promote Alpha --yes", exitDone, want+`"third"`)
+	e.prints("promote Alpha --dry-run", exitDone, want+`"third"`)
+}
+
 func TestPromotionHotfixAndRevertFromGit(t *testing.T) {
 	t.Parallel()
 	e, hosts, running := stagedShop(t)
