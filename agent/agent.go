@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/cause"
+	"github.com/muster-hq/muster/agent/edits"
 	"github.com/muster-hq/muster/agent/health"
 	"github.com/muster-hq/muster/agent/inventory"
 	"github.com/muster-hq/muster/agent/journal"
@@ -117,6 +118,7 @@ type Agent struct {
 	journal      *journal.Journal
 	store        *store
 	ledger       *ownership.Ledger
+	edits        *edits.Store
 	contents     *contents
 	risky        *risky.Machine
 	health       *health.Monitor // nil if the machine has no service manager, or is simulated
@@ -142,6 +144,7 @@ type Agent struct {
 	lastDrop     atomic.Pointer[time.Time] // when the latest message arrived, if it was unreadable
 	hasReadOrder atomic.Bool               // in this process
 	isEmptied    atomic.Bool               // the last order gave up the last watched resource
+	refusals     atomic.Int64              // logins that the bus has refused in a row
 
 	causes *cause.Finder // may be nil
 	// lastActive is when the previous agent process last wrote the journal.
@@ -224,6 +227,7 @@ func Open(o Options) (*Agent, error) {
 		return nil, err
 	}
 
+	a.edits = edits.NewStore(state, a.log)
 	a.risky = &risky.Machine{Log: a.log, State: state, Types: a.types, Guard: o.Guard}
 	if a.store, err = openStore(filepath.Join(o.State, expectedFile), a.log); err != nil {
 		return nil, err
@@ -287,6 +291,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		}
 	})
 
+	wg.Go(func() { a.edits.Run(ctx) })
 	wg.Go(func() { a.queries.run(ctx) })
 	wg.Go(func() { a.executions.Run(ctx) })
 	if a.inventory != nil {

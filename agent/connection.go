@@ -42,7 +42,7 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 		TLS:       tlsConfig,
 		Log:       a.log,
 		Name:      "muster-agent " + a.identity.Agent,
-		Refused:   a.refused,
+		Refused:   a.handleRefusal,
 		Untrusted: a.untrusted,
 		Failed:    a.link.setFailure,
 		NetDial:   a.netDial,
@@ -64,6 +64,7 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 	// The link starts conn.Run again whenever the agent forces a new connection to test a risky change.
 	err = a.link.run(ctx, func(ctx context.Context) error {
 		return conn.Run(ctx, func(ctx context.Context, s *bus.Session) error {
+			a.refusals.Store(0)
 			a.streams.setHubs(conn.Addresses()) // SSH and libvirt streams dial the same addresses
 			return a.serveConnection(ctx, s)
 		})

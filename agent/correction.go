@@ -167,8 +167,9 @@ func (a *Agent) reapply(ctx context.Context, c resource.Type, r repair, want jso
 	// c is the code for this type of resource. Let it look up the desired states of its other resources through ctx. The
 	// "" and nil are the id and steps of an order from the orchestrator, which a correction does not have.
 	ctx = a.ledger.Change(a.types, a.store.want, "", nil).WithPeers(ctx, r.resourceType)
-	diff, err := a.applyRepair(ctx, c, r, want)
-	end(!diff.Empty(), err)
+	var editNote string
+	diff, err := a.applyRepair(ctx, c, r, want, &editNote)
+	end(!diff.Empty(), editNote, err)
 	a.log.Info("a correction ended", "collection", r.resourceType, "resource", r.id, "error", loggable(err))
 
 	// The package list that the agent reports may have changed.
@@ -177,9 +178,10 @@ func (a *Agent) reapply(ctx context.Context, c resource.Type, r repair, want jso
 	}
 }
 
-// applyRepair applies the desired state, and returns what it has changed even if a later step fails.
+// applyRepair applies the desired state, and returns what it has changed even if a later step fails. It names the
+// copies of manual edits in editNote.
 func (a *Agent) applyRepair(
-	ctx context.Context, c resource.Type, r repair, want json.RawMessage,
+	ctx context.Context, c resource.Type, r repair, want json.RawMessage, editNote *string,
 ) (diff resource.Diff, err error) {
 	// For some types, applying one resource also applies the others. Refuse if that would overwrite drift that must stay.
 	if err := a.checkCoupled(ctx, c, r); err != nil {
@@ -187,7 +189,7 @@ func (a *Agent) applyRepair(
 	}
 
 	err = a.runRepair(ctx, r, want, func(call caller) (err error) {
-		diff, err = call.apply(ctx, r.id, want)
+		diff, err = a.keepingEdits(call, r.id, false, editNote).apply(ctx, r.id, want)
 		return err
 	})
 	if err != nil {

@@ -53,6 +53,8 @@ type attempts struct {
 	// Trial is the id of the trial of the last attempt, if that was risky.
 	Trial string `json:"trial,omitempty"`
 	Error string `json:"error,omitempty"`
+	// EditNote names the copies that the last attempt has saved, until an alert reports them.
+	EditNote string `json:"editNote,omitempty"`
 	// CalmSince is when the resource became compliant. It is zero while the resource has drift.
 	CalmSince time.Time `json:"calmSince,omitzero"`
 }
@@ -215,6 +217,8 @@ func (e *enforcer) annotate(alert *wire.Alert) {
 	// the drift is gone, credits the correction.
 	updated := old
 	updated.Applied = false
+	updated.EditNote = ""
+	alert.EditNote = old.EditNote
 	if alert.Compliant {
 		if old.Applied {
 			alert.Correction.Attempts = old.Count
@@ -450,7 +454,7 @@ func (e *enforcer) isEnforced(r repair) bool {
 //
 // It returns nil if the attempt must not be made, or could not be saved. Otherwise the caller makes the attempt and
 // passes its outcome to end, which cancels the restarts if the attempt failed or changed nothing.
-func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
+func (e *enforcer) begin(r repair) (end func(changed bool, editNote string, err error)) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
@@ -487,12 +491,13 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 		return nil
 	}
 
-	return func(changed bool, err error) {
+	return func(changed bool, editNote string, err error) {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 
 		// The backoff counts from the end of the attempt.
 		at := attempts{Count: previous.Count + 1, Next: e.a.clock.now().Add(wait), Applied: err == nil, Trial: trial}
+		at.EditNote = editNote
 		if err != nil {
 			at.Error = fmt.Sprintf("%.4000s", err)
 		}

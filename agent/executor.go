@@ -101,6 +101,7 @@ type execution struct {
 	closed  string         // why the order cannot run, such as that the orchestrator closed it
 
 	stillRevokes bool // the steps that may revoke access run although failed is set (revocation.go)
+	isStandalone bool // nothing says what earlier runs have written, so no edit can be recognized
 
 	trial    *risky.Trial      // nil if the order cannot be reverted
 	owned    *ownership.Change // records and restores the original states of resources
@@ -558,6 +559,9 @@ func (ex *execution) storeResult(ctx context.Context) error {
 
 	a.isEmptied.Store(ex.hasEmptiedHost())
 	a.deleteHistory()
+	if ex.hasRetiredHost() {
+		a.edits.DeleteAll()
+	}
 
 	err := a.retryWrite(ctx, func() error {
 		_, err := a.journal.Finish(ex.result())

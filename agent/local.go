@@ -145,7 +145,7 @@ func WantOf(s wire.Step) json.RawMessage {
 
 // Begin starts a catalog. Call Pass or Run for each step in turn, and then Conclude and Finish.
 func (l *Local) Begin(steps []wire.Step, isFirstInstallation bool) {
-	l.ex = &execution{a: l.a, steps: make([]step, len(steps)), isFirst: isFirstInstallation}
+	l.ex = &execution{a: l.a, steps: make([]step, len(steps)), isFirst: isFirstInstallation, isStandalone: true}
 	for i, s := range steps {
 		s.Want = WantOf(s)
 		s.Content = ""

@@ -119,7 +119,7 @@ func (ex *execution) release(ctx context.Context, call caller, s step, begun *jo
 			return err
 		}
 
-		err = call.guard(ctx, "restore", plan.Do)
+		err = ex.keepingEdits(call, s, &r.Remarks.EditNote).change(ctx, "restore", plan.Do)
 		r.Changed = r.Changed || err == nil
 	}
 

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -27,4 +28,27 @@ func (a *Agent) deleteHistory() {
 	if err != nil {
 		a.log.Warn("could not delete the records of earlier changes", "error", err)
 	}
+}
+
+// retiredAfter is how many refused logins in a row make an agent without resources assume that its host was retired.
+const retiredAfter = 5
+
+// handleRefusal is called when the bus refuses the agent. For a host without applications, that is the only sign of its
+// retirement.
+func (a *Agent) handleRefusal(ctx context.Context) error {
+	if a.refusals.Add(1) == retiredAfter && len(a.store.all()) == 0 {
+		a.edits.DeleteAll()
+	}
+
+	if a.refused == nil {
+		return nil
+	}
+
+	return a.refused(ctx)
+}
+
+// hasRetiredHost reports whether the order is the last one of a retirement. After a failure, the host stays.
+func (ex *execution) hasRetiredHost() bool {
+	hasFailed := func(r wire.StepResult) bool { return r.Status != wire.StatusOK }
+	return ex.order.Teardown && !slices.ContainsFunc(ex.results, hasFailed)
 }

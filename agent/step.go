@@ -60,6 +60,8 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 		note = stepNote{Changes: true} // the note is unreadable, so assume a change
 	}
 
+	call = ex.keepingEdits(call, s, &r.Remarks.EditNote)
+
 	// ex.owned keeps the records from which an uninstall restores the original state.
 	diff, err := call.apply(ex.owned.WithPeers(ctx, s.Type), s.Resource, s.Want)
 	ex.guard(ctx, func(ctx context.Context) { ex.owned.AfterApply(ctx, s.num) })
@@ -314,6 +316,8 @@ type caller struct {
 	limit time.Duration
 	// interruptible makes calls end when their context is canceled. Otherwise only limit ends them.
 	interruptible bool
+	// protect, unless it is nil, wraps the calls that may overwrite manual edits.
+	protect func(ctx context.Context, change func(context.Context) error) error
 }
 
 // guard calls f, which reads or changes resources, with the time limit, and turns a panic into an error. what names the
@@ -374,7 +378,7 @@ func (k caller) check(ctx context.Context, id string, want json.RawMessage) (d r
 }
 
 func (k caller) apply(ctx context.Context, id string, want json.RawMessage) (d resource.Diff, err error) {
-	err = k.guard(ctx, "apply", func(ctx context.Context) error {
+	err = k.change(ctx, "apply", func(ctx context.Context) error {
 		d, err = resource.Apply(ctx, k.c, id, want)
 		return err
 	})

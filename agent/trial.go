@@ -285,6 +285,7 @@ func (ex *execution) markUndone(aftermath string) {
 		r.Error = ""
 		r.Remarks.UndoReport = i == ex.trial.Step
 		r.Remarks.UndoCause = ex.trial.FailedStep != nil && i == *ex.trial.FailedStep
+		r.Remarks.EditNote = joinNotes(r.Remarks.EditNote, ex.trial.EditNotes[i])
 		if why, left := ex.trial.Left[i]; left {
 			r.Status = wire.StatusError
 			r.Error = "not undone: " + why

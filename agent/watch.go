@@ -448,7 +448,7 @@ func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) erro
 		rest := fmt.Append(nil, alert.Correction, x.Origin.Application)
 		sum := sha256.Sum256(slices.Concat(alert.Expected, []byte{0}, alert.Observed, rest))
 		digest = hex.EncodeToString(sum[:16])
-		if digest == lastDigest {
+		if digest == lastDigest && alert.EditNote == "" {
 			w.updateTimes(x.Resource, (*changeTimes).reported)
 			return nil
 		}

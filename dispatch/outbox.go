@@ -456,6 +456,7 @@ func (d *Dispatcher) encodeOrder(r state.Reader, order *model.Order) ([]byte, er
 		Cancel:       order.Cancel,
 		Mode:         wire.Mode(change.Mode()),
 		Concurrency:  order.Concurrency,
+		Teardown:     change.Teardown,
 	}
 
 	for _, catalog := range change.Catalogs {

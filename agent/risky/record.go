@@ -66,6 +66,8 @@ type Record struct {
 	Ended  time.Time      `json:"ended,omitzero"`
 	Report string         `json:"report,omitempty"` // of undoing; the first line quotes no program
 	Left   map[int]string `json:"left,omitempty"`   // why steps could not be undone
+	// EditNotes names, by step, the copies of the manual edits that undoing has overwritten.
+	EditNotes map[int]string `json:"editNotes,omitempty"`
 	// Partial is true if undoing has left something behind.
 	Partial bool `json:"partial,omitempty"`
 }

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/agent/edits"
 	"github.com/muster-hq/muster/agent/ownership"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -27,6 +28,7 @@ type rollback struct {
 	entries []entry // in the order of their steps
 	change  *ownership.Change
 	steps   map[phase]int // of change
+	edits   *edits.Store
 
 	putBack, ran, left []string
 }
@@ -46,6 +48,7 @@ func (m *Machine) undo(ctx context.Context, r *Record, rejection Rejection) erro
 	}
 
 	r.Left = map[int]string{}
+	r.EditNotes = map[int]string{}
 
 	// Only the first line is logged. The rest may quote a program's output.
 	why, details, _ := strings.Cut(r.Reason, "\n")
@@ -54,7 +57,7 @@ func (m *Machine) undo(ctx context.Context, r *Record, rejection Rejection) erro
 	// Store the reason first, so that the decision stands even if this process dies.
 	_ = os.Remove(m.path(reserveFile)) // frees the disk space that was reserved for this
 	_ = m.save(r)                      // a full disk must not keep the machine cut off
-	u := &rollback{Machine: m, r: r, steps: map[phase]int{}}
+	u := &rollback{Machine: m, r: r, steps: map[phase]int{}, edits: edits.NewStore(m.State, m.Log)}
 	if err := u.load(); err != nil {
 		u.left = append(u.left, "what was recorded: "+err.Error())
 	}
@@ -330,7 +333,14 @@ func (u *rollback) release(ctx context.Context, e entry, action string) (resourc
 		return p, err
 	}
 
-	return p, p.Do(ctx)
+	// Someone may have edited the resource since the step, for example to repair the service that it broke.
+	subject := edits.Step{Type: u.Types.Get(e.Type), ID: e.Resource, Last: e.Want, IsRollback: true}
+	note, err := u.edits.Protect(ctx, subject, p.Do)
+	if note != "" {
+		u.r.EditNotes[e.Num] = note
+	}
+
+	return p, err
 }
 
 // restore returns a resource to its snapshot. A snapshot cannot bring back everything, such as a removed package or

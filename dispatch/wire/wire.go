@@ -65,6 +65,8 @@ type Order struct {
 	Proof     string    `json:"proof,omitempty"`  // see Position
 	Mode      Mode      `json:"mode,omitempty"`   // an observed agent refuses an order without one
 	Catalogs  []Catalog `json:"catalogs"`
+	// Teardown says that the order uninstalls everything, because the host is being retired.
+	Teardown bool `json:"teardown,omitempty"`
 	// Concurrency is how many hosts may be carrying out the order's rollout at the same time, or 0 if that is unknown.
 	Concurrency int `json:"concurrency,omitempty"`
 	// ChangeDigest identifies this version of the change. The agent only stores it, and reports it after a restore.
@@ -217,6 +219,9 @@ type Remarks struct {
 	RebootPending     bool `json:"rebootPending,omitempty"`     // the machine still needs a reboot
 	ServicesUnchecked bool `json:"servicesUnchecked,omitempty"` // the agent can't check the services after a patch
 	Unfixed           bool `json:"unfixed,omitempty"`           // the machine may still run vulnerable code
+
+	// EditNote names the copies of the manual edits that it has overwritten, or says why there are none.
+	EditNote string `json:"editNote,omitempty"`
 }
 
 // StepTime says when a step ran, in Unix milliseconds.
@@ -261,6 +266,8 @@ type Alert struct {
 	// Enforced says that the agent corrects the resource. No later alert then replaces this one before it is confirmed.
 	Enforced   bool       `json:"enforced,omitempty"`
 	Correction Correction `json:"correction,omitzero"`
+	// EditNote is like Remarks.EditNote, for a correction.
+	EditNote string `json:"editNote,omitempty"`
 }
 
 // Receipt confirms that the orchestrator has committed the results and alerts with these sequences.

@@ -52,6 +52,9 @@ type Remarks struct {
 	RebootPending     bool `json:"rebootPending,omitempty"`     // the machine still needs a reboot
 	ServicesUnchecked bool `json:"servicesUnchecked,omitempty"` // the agent can't check the services after a patch
 	Unfixed           bool `json:"unfixed,omitempty"`           // the machine may still run vulnerable code
+
+	// EditNote names the copies of the manual edits that it has overwritten, or says why there are none.
+	EditNote string `json:"editNote,omitempty"`
 }
 
 // The letters of Change.Outcomes.

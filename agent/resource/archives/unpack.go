@@ -291,6 +291,11 @@ func (m *member) fill(f *os.File, content io.Reader) error {
 // removeObsolete reverts the members of the previous archive that the new one lacks or has with another type. It keeps
 // an edited member that is now excluded, because it holds the program's data or is managed as a file.
 func (ch *change) removeObsolete(ctx context.Context) error {
+	// Every change starts here, so this also covers the members that are overwritten later.
+	if err := ch.saveEdits(ctx); err != nil {
+		return err
+	}
+
 	// Go backward, so that each directory comes after its entries.
 	for _, name := range slices.Backward(paths(ch.have.Members)) {
 		m := ch.have.Members[name]

@@ -105,8 +105,13 @@ func (ct *container) switchTo(ctx context.Context, v *version) error {
 // replaceFiles writes the container's files, disables whatever overrides them, and reloads systemd. A zero File is
 // deleted.
 func (ct *container) replaceFiles(ctx context.Context, files map[string]textfile.File) error {
+	var written map[string]textfile.File
+	if ct.Current != nil {
+		written = ct.Current.files(ct.name)
+	}
+
 	for _, name := range slices.Sorted(maps.Keys(files)) {
-		if err := ct.editor.Put(ctx, textfile.Part{Path: name}, files[name]); err != nil {
+		if err := ct.editor.Put(ctx, textfile.Part{Path: name, Written: written[name].Data}, files[name]); err != nil {
 			return err
 		}
 	}

@@ -3,7 +3,6 @@ package files
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -12,6 +11,7 @@ import (
 	"os"
 	"path"
 
+	"github.com/muster-hq/muster/agent/edits"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/dpkg"
 	"github.com/muster-hq/muster/agent/resource/posix"
@@ -24,6 +24,7 @@ type System interface {
 	posix.System
 	posix.Setter
 	dpkg.System
+	edits.Opener
 	SELinux() *sys.SELinux
 	Readlink(name string) (string, sys.Info, error)
 	Symlink(target, name string, a sys.Attr) error
@@ -155,7 +156,7 @@ func (c *Type) resolve(ctx context.Context, id string, raw json.RawMessage) (wan
 
 	out := wanted{content: content, digest: want.Digest, declared: declared, validator: want.Validate}
 	if content != nil {
-		out.digest = fmt.Sprintf("%x", sha256.Sum256(content))
+		out.digest = digestOf(content)
 	}
 
 	return out, nil
@@ -328,6 +329,10 @@ func (c *Type) Claim(ctx context.Context, id string, _ json.RawMessage) error {
 // before anything is written.
 func (c *Type) change(ctx context.Context, id string, w wanted, d resource.Diff, info sys.Info) error {
 	if w.absent {
+		if err := c.saveEdit(ctx, id, nil); err != nil {
+			return err
+		}
+
 		if err := sys.UnlessMissing(c.sys.Remove(id)); err != nil {
 			return err
 		}
@@ -360,9 +365,9 @@ func (c *Type) change(ctx context.Context, id string, w wanted, d resource.Diff,
 			return fmt.Errorf("make the directories above: %w", err)
 		}
 
-		return c.replace(id, w)
+		return c.replace(ctx, id, w)
 	case isLink:
-		return c.replace(id, w)
+		return c.replace(ctx, id, w)
 	}
 
 	return c.updateExisting(ctx, id, w, info, contentDiffers)
@@ -390,7 +395,7 @@ func (c *Type) updateExisting(ctx context.Context, id string, w wanted, info sys
 	// A user who loses a file may still have it open, or may have set an ACL on it, so replace the file.
 	takenFromUser := info.UID != 0 && attr.UID >= 0 && attr.UID != int(info.UID)
 	if contentDiffers || (takenFromUser && w.content != nil) {
-		return c.replace(id, w)
+		return c.replace(ctx, id, w)
 	}
 
 	// The note comes first, because access that this change adds must not outlast its rollback.
@@ -402,14 +407,18 @@ func (c *Type) updateExisting(ctx context.Context, id string, w wanted, info sys
 	declared.Perm = &attr.Perm
 	err := declared.Set(c.sys, id, info)
 	if errors.Is(err, sys.ErrUnsafePath) && w.content != nil { // writing a new file is safe even there
-		return c.replace(id, w)
+		return c.replace(ctx, id, w)
 	}
 
 	return err
 }
 
 // replace writes a new version of the file.
-func (c *Type) replace(id string, w wanted) error {
+func (c *Type) replace(ctx context.Context, id string, w wanted) error {
+	if err := c.saveEdit(ctx, id, w.content); err != nil {
+		return err
+	}
+
 	return c.sys.UpdateFile(id, w.content, func(previous *sys.Info) (sys.Attr, error) {
 		if previous == nil {
 			return w.declared.Attr(defaultPerm), nil

@@ -256,7 +256,13 @@ func (r *restoration) planKeepContent(ctx context.Context, digest string, conten
 	return resource.Plan{Effect: resource.Removed, Do: r.remove}, nil
 }
 
-func (r *restoration) remove(context.Context) error { return sys.UnlessMissing(r.sys.Remove(r.id)) }
+func (r *restoration) remove(ctx context.Context) error {
+	if err := r.saveEdit(ctx, r.id, nil); err != nil {
+		return err
+	}
+
+	return sys.UnlessMissing(r.sys.Remove(r.id))
+}
 
 // planOriginal plans to restore the recorded file or link. The plan does nothing if the file is unchanged.
 func (r *restoration) planOriginal() resource.Plan {
@@ -290,7 +296,7 @@ func (r *restoration) lostXattrs() bool {
 }
 
 // writeOriginal restores the recorded file or link, in place if only its group or mode have changed.
-func (r *restoration) writeOriginal(context.Context) (err error) {
+func (r *restoration) writeOriginal(ctx context.Context) (err error) {
 	var content []byte
 
 	// Changing the mode in place keeps hard links and capabilities. A file of another owner is replaced: that user may
@@ -311,10 +317,14 @@ func (r *restoration) writeOriginal(context.Context) (err error) {
 
 	v := r.recorded
 	v.Xattrs = &v.Extended
-	return r.write(v, content)
+	return r.write(ctx, v, content)
 }
 
-func (r *restoration) write(v version, content []byte) error {
+func (r *restoration) write(ctx context.Context, v version, content []byte) error {
+	if err := r.saveEdit(ctx, r.id, content); err != nil {
+		return err
+	}
+
 	if err := r.sys.MkdirAll(path.Dir(r.id)); err != nil {
 		return err
 	}
@@ -339,6 +349,8 @@ func (r *restoration) planPackageFile(ctx context.Context, f dpkg.File) resource
 		// need it.
 		if r.Exists && r.present {
 			p.Do = r.planOriginal().Do
+		} else if r.present {
+			p.Do = func(ctx context.Context) error { return r.saveEdit(ctx, r.id, nil) }
 		}
 
 		return p
@@ -433,7 +445,7 @@ func (r *restoration) writePackaged(ctx context.Context, f dpkg.File) error {
 			v.Xattrs = &v.Extended
 		}
 
-		return r.write(v, content)
+		return r.write(ctx, v, content)
 	}
 
 	if f.MD5 != "" && r.current.MD5 == f.MD5 {

@@ -226,10 +226,14 @@ func (co *checkout) switchTo(ctx context.Context, to position, force, submodules
 
 	// An interrupted switch to the same commit has left some of that commit's files untracked.
 	resuming := co.hasMarker(writing) && co.Applied == to.Commit
-	if !force && !resuming {
-		if err := co.checkUntracked(ctx, to.Commit, dropped); err != nil {
+	if !resuming {
+		if err := co.checkUntracked(ctx, to.Commit, dropped, force); err != nil {
 			return err
 		}
+	}
+
+	if err := co.saveEdits(ctx); err != nil {
+		return err
 	}
 
 	// From here on, the marker tells the next call that the files may be between two commits.
@@ -305,8 +309,9 @@ func (r repository) listUntracked(ctx context.Context) ([]string, error) {
 }
 
 // checkUntracked returns an error if checking out commit would overwrite an untracked file, including one in a dropped
-// submodule. We cannot leave this to git, which silently overwrites ignored files.
-func (co *checkout) checkUntracked(ctx context.Context, commit string, dropped []repository) error {
+// submodule. We cannot leave this to git, which silently overwrites ignored files. With force, it saves copies of
+// such files instead.
+func (co *checkout) checkUntracked(ctx context.Context, commit string, dropped []repository, force bool) error {
 	untracked, err := co.listUntracked(ctx)
 	inSubmodules, submodulesErr := co.listUntrackedIn(ctx, dropped)
 	untracked = append(untracked, inSubmodules...)
@@ -316,31 +321,46 @@ func (co *checkout) checkUntracked(ctx context.Context, commit string, dropped [
 	}
 
 	out, err := co.git(ctx, "ls-tree", "-r", "-z", "--name-only", commit)
+	if err != nil {
+		return err
+	}
+
+	inTheWay := refuseUntracked
+	if force {
+		inTheWay = co.saveUntracked
+	}
+
 	files := strings.Split(out, "\x00")
 	slices.Sort(files)
-	inTheWay := func(name string) error {
-		return fmt.Errorf(`the untracked %q would be overwritten: move it away, or set "force": true`, name)
-	}
 	for _, name := range untracked {
-		name = path.Clean(name)
-
-		// The commit may have a file at this path, or in place of one of its parent directories.
-		for prefix := name; prefix != "." && prefix != "/"; prefix = path.Dir(prefix) {
-			if _, found := slices.BinarySearch(files, prefix); found {
-				return inTheWay(name)
-			}
-		}
-
-		// Git lists an untracked directory as one entry, so look for the commit's files inside it.
-		for i, _ := slices.BinarySearch(files, name+"/"); i < len(files) && strings.HasPrefix(files[i], name+"/"); i++ {
-			switch _, err := co.sys.Lstat(path.Join(co.dir, files[i])); {
-			case err == nil:
-				return inTheWay(files[i])
-			case !errors.Is(err, fs.ErrNotExist):
+		for _, overwritten := range co.listOverwritten(path.Clean(name), files) {
+			if err := inTheWay(ctx, overwritten); err != nil {
 				return err
 			}
 		}
 	}
 
-	return err
+	return nil
+}
+
+// listOverwritten returns the paths at or below the untracked name that a commit with these sorted files overwrites.
+func (co *checkout) listOverwritten(name string, files []string) (overwritten []string) {
+	// The commit may have a file at this path, or in place of one of its parent directories.
+	for prefix := name; prefix != "." && prefix != "/"; prefix = path.Dir(prefix) {
+		if _, found := slices.BinarySearch(files, prefix); found {
+			return []string{name}
+		}
+	}
+
+	// Git lists an untracked directory as one entry, so look for the commit's files inside it.
+	for i, _ := slices.BinarySearch(files, name+"/"); i < len(files) && strings.HasPrefix(files[i], name+"/"); i++ {
+		switch _, err := co.sys.Lstat(path.Join(co.dir, files[i])); {
+		case err == nil:
+			overwritten = append(overwritten, files[i])
+		case !errors.Is(err, fs.ErrNotExist): // a file or link is in place of one of its directories
+			return []string{name}
+		}
+	}
+
+	return overwritten
 }

@@ -53,6 +53,7 @@ type checkout struct {
 	present   bool
 
 	edits       []string     // tracked files that differ, also in submodules
+	editedPaths []string     // their full paths
 	edited      []repository // the repositories that have edits
 	hidden      []hiddenFile // they count as edits
 	ahead       bool         // there are local commits
@@ -225,6 +226,7 @@ const submoduleMode = "160000"
 // addEdits records the edited files of r, which is at the position at, by their paths in the checkout.
 func (co *checkout) addEdits(r repository, at position, edits []string) {
 	for _, name := range edits {
+		co.editedPaths = append(co.editedPaths, path.Join(r.dir, name))
 		co.edits = append(co.edits, fmt.Sprintf("%.200s", strings.TrimPrefix(path.Join(r.dir, name), co.dir+"/")))
 	}
 

@@ -214,6 +214,10 @@ func (co *checkout) unsavedWork(ctx context.Context) (string, error) {
 
 // remove deletes the tracked files and the repository.
 func (co *checkout) remove(ctx context.Context, withDirectory bool) error {
+	if err := co.saveEdits(ctx); err != nil {
+		return err
+	}
+
 	if co.present {
 		if err := errors.Join(co.recover(ctx), co.mark(removing)); err != nil {
 			return err

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"path"
 
+	"github.com/muster-hq/muster/agent/edits"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
@@ -232,7 +233,7 @@ func (c *Type) Apply(ctx context.Context, id string, want json.RawMessage) (reso
 	if ch.Ensure == resource.Absent {
 		err = c.sys.Remove(id)
 	} else {
-		err = c.create(ch)
+		err = c.create(ctx, ch)
 	}
 
 	if err != nil {
@@ -244,7 +245,7 @@ func (c *Type) Apply(ctx context.Context, id string, want json.RawMessage) (reso
 
 // create makes the link and its missing parent directories. With force, a file or directory in the way is moved aside
 // first, and moved back if the link cannot be made.
-func (c *Type) create(ch change) error {
+func (c *Type) create(ctx context.Context, ch change) error {
 	if err := ch.refusal(); err != nil {
 		return err
 	}
@@ -261,6 +262,12 @@ func (c *Type) create(ch change) error {
 	aside, err := c.moveAside(ch)
 	if err != nil {
 		return err
+	}
+
+	if ch.displaces && aside == "" {
+		if err := edits.From(ctx).Save(c.sys, ch.Path); err != nil {
+			return err
+		}
 	}
 
 	if ch.Hard() {

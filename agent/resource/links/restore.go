@@ -7,6 +7,7 @@ import (
 	"io"
 	"path"
 
+	"github.com/muster-hq/muster/agent/edits"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
@@ -132,6 +133,10 @@ func (c *Type) Restore(_ context.Context, id string, release resource.Release) (
 	// A kept file that is not the original was moved aside when drift was corrected with force. Delete it too.
 	if restore := plan.Do; restore != nil && aside.exists && !aside.Type.IsDir() && !release.Undo {
 		plan.Do = func(ctx context.Context) error {
+			if err := edits.From(ctx).Save(c.sys, originalOf(id)); err != nil {
+				return err
+			}
+
 			return errors.Join(c.sys.Remove(originalOf(id)), c.sys.Remove(path.Dir(originalOf(id))), restore(ctx))
 		}
 	}

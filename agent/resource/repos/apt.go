@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/agent/edits"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/apt"
 	"github.com/muster-hq/muster/agent/resource/files"
@@ -55,10 +56,20 @@ func (p aptSources) add(ctx context.Context, id string, source aptsource.Source)
 		return err
 	}
 
+	if err := edits.From(ctx).SaveIfDrifted(p.sys, file(id)); err != nil {
+		return err
+	}
+
 	return p.sys.WriteFile(file(id), render(source), readable)
 }
 
-func (p aptSources) remove(_ context.Context, id string) error { return removeFile(p.sys, file(id)) }
+func (p aptSources) remove(ctx context.Context, id string) error {
+	if err := edits.From(ctx).SaveIfDrifted(p.sys, file(id)); err != nil {
+		return err
+	}
+
+	return removeFile(p.sys, file(id))
+}
 
 // find implements provider by parsing the repository's .sources file. A file that holds several of the machine's own
 // sources does not count as the repository, and a symbolic link is reported without being followed.

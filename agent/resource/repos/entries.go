@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/agent/edits"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/internal/pattern"
@@ -279,6 +280,12 @@ func (e entries) put(ctx context.Context, id, entry string) error {
 	old, readErr := e.entry(id)
 	if err = errors.Join(err, readErr); err != nil {
 		return err
+	}
+
+	if old != "" {
+		if err := edits.From(ctx).SaveIfDrifted(e.sys, e.file(id)); err != nil {
+			return err
+		}
 	}
 
 	needed := notes(entry+strings.Join(slices.Collect(maps.Values(others)), "\n"), noteImported)

@@ -57,6 +57,8 @@ type Part struct {
 	Revokes bool
 	// Identity, unless it is nil, returns the same text for all forms of a line.
 	Identity func(line string) string
+	// Written is the content that the agent has last written to the file, if that is known. It needs no copy.
+	Written []byte
 	// Private says that the file is a note, which is the agent's own bookkeeping. Path is then relative to the notes
 	// directory.
 	Private bool
@@ -234,10 +236,8 @@ func (e *Editor) update(ctx context.Context, p Part, change func(File) (File, er
 		switch {
 		case err != nil || updated.equal(old):
 			return err
-		case !updated.Exists:
-			return loc.m.Remove(loc.name)
-		case p.Validate == nil:
-			return loc.writePart(p, updated, !old.Exists)
+		case !updated.Exists || p.Validate == nil:
+			return loc.replace(ctx, p, old, updated)
 		}
 
 		if err := e.WithCandidate(ctx, loc.name, updated.Data, p.Validate); err != nil {
@@ -251,11 +251,24 @@ func (e *Editor) update(ctx context.Context, p Part, change func(File) (File, er
 		if current, err := e.Get(p); err != nil {
 			return err
 		} else if current.equal(old) {
-			return loc.writePart(p, updated, !old.Exists)
+			return loc.replace(ctx, p, old, updated)
 		}
 	}
 
 	return fmt.Errorf("another program keeps changing %s", p.Path)
+}
+
+// replace turns the file old into updated, which may not exist.
+func (at location) replace(ctx context.Context, p Part, old, updated File) error {
+	if err := at.saveEdit(ctx, p, old, updated); err != nil {
+		return err
+	}
+
+	if !updated.Exists {
+		return at.m.Remove(at.name)
+	}
+
+	return at.writePart(p, updated, !old.Exists)
 }
 
 func (e *Editor) acquire(ctx context.Context) error {

@@ -1,0 +1,33 @@
+package textfile
+
+import (
+	"bytes"
+	"context"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/edits"
+)
+
+// saveEdit saves a copy of a part's file if replacing old with updated may lose something that a person has written.
+func (at location) saveEdit(ctx context.Context, p Part, old, updated File) error {
+	if p.Private || bytes.Equal(old.Data, p.Written) || !dropsLines(old.Data, updated.Data) {
+		return nil
+	}
+
+	return edits.From(ctx).SaveIfDrifted(at.m, at.name)
+}
+
+func dropsLines(old, updated []byte) bool {
+	kept := map[string]bool{"": true}
+	for line := range strings.SplitSeq(string(updated), "\n") {
+		kept[line] = true
+	}
+
+	for line := range strings.SplitSeq(string(old), "\n") {
+		if !kept[line] {
+			return true
+		}
+	}
+
+	return false
+}
