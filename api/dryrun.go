@@ -119,6 +119,7 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 		plan.Site = c.selection.Site
 		plan.LeftAlone = c.selection.LeftAlone
 		plan.Offboarding = c.selection.Offboarding
+		c.repairs.AddToPlan(&plan)
 		return err
 	})
 	if err != nil {
@@ -130,7 +131,7 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 		addPredictions(c, view, at, &plan)
 		addMachineDiffs(c, view, tried, at, &plan)
 		completePlan(c, view, at, &plan)
-		addRepairs(c, tried, &plan)
+		addReturning(tried, &plan)
 	}
 
 	c.addWarnings(c.machineWarnings)

@@ -58,10 +58,8 @@ func checkReturningReviewed(c *call, tx *state.Tx) error {
 	).Overridable(returning[0].Number)
 }
 
-// addRepairs adds the repairs of a dry run to its plan, and warns of the undone edits that return.
-func addRepairs(c *call, tx *state.Tx, plan *model.Plan) {
-	plan.Repairs = c.repairs.Planned
-	plan.LeftAlone = append(plan.LeftAlone, c.repairs.LeftAlone...)
+// addReturning warns in the plan of a dry run of the undone edits that return.
+func addReturning(tx *state.Tx, plan *model.Plan) {
 	for _, returning := range state.Notes[revision.Returning](tx) {
 		plan.Returning = append(plan.Returning, returning.Text)
 	}

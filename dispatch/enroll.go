@@ -273,6 +273,7 @@ func observation(a wire.Alert) agents.Observation {
 		Expected:   a.Expected,
 		Observed:   a.Observed,
 		Cause:      a.Cause,
+		EditNote:   a.EditNote,
 		At:         a.At,
 	}
 }

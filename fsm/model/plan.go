@@ -48,6 +48,8 @@ type Plan struct {
 	Site *SiteComparison `json:"site,omitempty"`
 	// LeftAlone lists the hosts that would deliberately keep something other than the site declares, with the reasons.
 	LeftAlone []PlanGroup `json:"leftAlone,omitempty"`
+	// Overwrites lists the waived edits that would be overwritten. It covers the same hosts as NewSecrets.
+	Overwrites []PlanOverwrite `json:"overwrites,omitempty"`
 	// SiteWarnings names the changed objects and settings that a site owns. The site's next apply undoes the change.
 	SiteWarnings []string `json:"siteWarnings,omitempty"`
 	// Adoption is the proposal, for a request to adopt drift.

@@ -57,7 +57,7 @@ func (h *HostResource) Parent() (table, key string) { return "host", h.HostID }
 // AllWaivers is the range of all waivers.
 const AllWaivers = "all"
 
-// WaiverRow is the row of a waiver until it expires or is revoked.
+// WaiverRow is the row of a waiver until it expires, is revoked, or a change overwrites its resource.
 type WaiverRow struct {
 	HostResource
 	Waiver
@@ -80,4 +80,13 @@ type Adoption struct {
 type AdoptRequest struct {
 	Resource string `json:"resource"`           // the drifted resource
 	Proposal string `json:"proposal,omitempty"` // from the dry run; required without dry_run
+}
+
+// PlanOverwrite is a waived edit that a request would overwrite, which ends the waiver.
+type PlanOverwrite struct {
+	Host     string `json:"host"`     // ENVIRONMENT/HOST
+	Resource string `json:"resource"` // its path or name
+	Waiver   Waiver `json:"waiver"`   // who has accepted the edit, and why
+	// DriftKey is the key of the edit's DriftRow.
+	DriftKey string `json:"-"`
 }

@@ -259,7 +259,7 @@ func changeView(
 			Error:       t.Error,
 			Interrupted: t.IsInterrupted(),
 			Changed:     t.Changed,
-			Output:      t.Output,
+			Output:      outputOf(t),
 			UndoReport:  t.Remarks.UndoReport,
 		}
 
@@ -529,4 +529,13 @@ func awaitedTurn(r state.Reader, host *model.HostRow) []model.ChangeView {
 
 	doc.Environment = lookup.EnvironmentName(r, host.EnvID())
 	return []model.ChangeView{doc}
+}
+
+// outputOf returns the output of a task, followed by the copies of the manual edits that it has overwritten.
+func outputOf(t *model.Task) string {
+	if t.Output == "" || t.Remarks.EditNote == "" {
+		return t.Output + t.Remarks.EditNote
+	}
+
+	return t.Output + "\n" + t.Remarks.EditNote
 }

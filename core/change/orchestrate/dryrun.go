@@ -191,6 +191,7 @@ func checkHosts(ctx context.Context, tx *state.Tx, out *model.Plan, places []hos
 			addUninstalls(out, p, lostApplications(hostPlan.Before, hostPlan.After))
 		}
 
+		addOverwrites(tx, out, p.host)
 		if failure := knownFailure(tx, p.host.ID, see); failure != "" {
 			out.Refused = append(out.Refused, model.PlanGroup{Reason: failure, Hosts: []string{p.env + "/" + p.host.Name}})
 		}
@@ -318,6 +319,7 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 		describeChanges(tx, &doc, &hostPlan, changes)
 		addNewSecrets(out, place.env+"/"+place.host.Name, &hostPlan)
 		addUninstalls(out, place, doc.Uninstalls)
+		addOverwrites(tx, out, place.host)
 		out.Hosts = append(out.Hosts, doc)
 	}
 
@@ -495,6 +497,27 @@ func addUninstalls(out *model.Plan, place hostPlace, applications []string) {
 	for _, name := range applications {
 		out.Uninstalls[name] = append(out.Uninstalls[name], place.env+"/"+place.host.Name)
 	}
+}
+
+// addOverwrites adds the waived edits that a host would lose to a plan.
+func addOverwrites(tx *state.Tx, out *model.Plan, host *model.HostRow) {
+	if staysObserved(tx, host) || !state.Any[model.WaiverRow](tx.Before(), model.ObjectsOf(host.ID)) {
+		return
+	}
+
+	var tasks []model.Task
+	for _, c := range delivery.PlannedChanges(tx) {
+		if c.HostID == host.ID {
+			tasks = append(tasks, lookup.WithTasks(tx, c).Tasks...)
+		}
+	}
+
+	// An uninstall has already deleted its waivers in tx. So has an adoption, which keeps the edit.
+	agents.AddOverwrittenWaivers(tx.Before(), out, host, tasks)
+	out.Overwrites = slices.DeleteFunc(out.Overwrites, func(o model.PlanOverwrite) bool {
+		drift, ok := state.Get[model.DriftRow](tx, o.DriftKey)
+		return ok && drift.Adopted
+	})
 }
 
 // refuseConflicts adds the hosts of a plan on which two applications would undo each other to out.Refused.

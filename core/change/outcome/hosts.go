@@ -348,9 +348,10 @@ func (j *judge) judgeDrift(h *host) {
 		}
 
 		resource := model.Origin{Application: lookup.ApplicationName(view, row.AppID), Type: row.Type, Name: row.Name}
-		switch {
-		case row.Sync == model.SyncWaived:
-			j.noteException(h, what, "waived")
+		switch waived := agents.WaiverReason(j.State, row); {
+		// Nobody has accepted an outage that began after the waiver.
+		case waived != "" && !row.IsOutage():
+			j.noteException(h, what, waived)
 		case cmp.Or(modes[resource.ID()], enforcement.Drift) == model.DriftReportOnly:
 			j.noteException(h, what, string(model.DriftReportOnly))
 		case !j.answersFor(h, row.AppID):
@@ -364,7 +365,7 @@ func (j *judge) judgeDrift(h *host) {
 
 			subject := plan.ResourceTitle(row.Type, row.Title())
 			detail := strings.TrimPrefix(row.Message, subject+": ")
-			j.addRepair(h, failed(subject+" does not work on ", j.repairCommand(h, row.AppID, "drift reapply")), detail)
+			j.addRepair(h, failed(subject+" does not work on ", j.outageCommand(h, row, resource)), detail)
 		default:
 			j.addRepair(h, failed(what+" on ", j.repairCommand(h, row.AppID, "drift reapply")), "")
 		}
@@ -378,6 +379,15 @@ func (j *judge) judgeDrift(h *host) {
 	default:
 		j.addRepair(h, failed("unlisted resources drifted on ", hostCommand("host reapply")), "")
 	}
+}
+
+// outageCommand returns the command that repairs a service. Only a command that names a waived resource touches it.
+func (j *judge) outageCommand(h *host, row *model.DriftRow, resource model.Origin) string {
+	if agents.HasWaiver(j.State, row) {
+		return hostCommand("drift reapply") + " " + model.ShellWord(resource.ID())
+	}
+
+	return j.repairCommand(h, row.AppID, "drift reapply")
 }
 
 // followsDelivery reports whether drift has appeared on a resource that one of the scope's own changes has applied. If

@@ -545,6 +545,7 @@ func (v Viewer) effects(row *model.RolloutHostRow) *model.HostEffects {
 	}
 
 	effects := &model.HostEffects{Tasks: []string{}}
+	var editNotes []string
 	for _, change := range changes {
 		if !v.See.Secrets(change.Secrets) {
 			return nil
@@ -555,6 +556,7 @@ func (v Viewer) effects(row *model.RolloutHostRow) *model.HostEffects {
 				continue
 			}
 
+			editNotes = append(editNotes, task.Remarks.EditNote)
 			description := plan.DescribeEffect(&task)
 			switch {
 			case slices.Contains(effects.Tasks, description):
@@ -566,6 +568,11 @@ func (v Viewer) effects(row *model.RolloutHostRow) *model.HostEffects {
 		}
 	}
 
+	// The copies of manual edits have their own limit, so that a long change doesn't hide them.
+	editNotes = slices.DeleteFunc(editNotes, func(note string) bool { return note == "" })
+	shown := min(len(editNotes), maxEffects)
+	effects.Tasks = append(effects.Tasks, editNotes[:shown]...)
+	effects.More += len(editNotes) - shown
 	return effects
 }
 

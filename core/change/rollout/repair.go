@@ -205,8 +205,8 @@ func restoreDrift(tx *state.Tx, host *model.HostRow, isSelected func(*model.Drif
 
 // toleranceReason says why only an explicit request may overwrite a drifted resource, or returns "".
 func toleranceReason(r state.Reader, host *model.HostRow, drift *model.DriftRow) string {
-	if agents.HasWaiver(r, drift) {
-		return "waived"
+	if reason := agents.WaiverReason(r, drift); reason != "" {
+		return reason
 	}
 
 	for _, app := range agents.Applications(r, host.ID) {

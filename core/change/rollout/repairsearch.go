@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/change/siterecord"
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
@@ -48,6 +49,7 @@ type Repairs struct {
 	work     map[string]hostRepair // by host ID
 	retrying map[string]bool       // IDs of the failed changes that those rollouts repeat
 	underWay []*model.RolloutRow   // open rollouts of earlier repairs
+	waived   []waivedDrift         // grouped by host
 }
 
 // FindRepairs looks for failed work, stopped rollouts, canceled revisions and reported drift. It writes nothing and
@@ -355,6 +357,8 @@ func (p *Repairs) driftWork(host *model.HostRow, apps []string, all []*model.Dri
 	for _, drift := range all {
 		switch reason := toleranceReason(p.State, host, drift); {
 		case !isPromoted && !slices.Contains(apps, drift.AppID):
+		case agents.HasWaiver(p.State, drift):
+			p.waived = append(p.waived, waivedDrift{host, drift})
 		case reason != "":
 			p.leave(host, drift.Message+" ("+reason+")")
 		case isPromoted:

@@ -61,12 +61,25 @@ func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) err
 	}
 
 	if c.Done {
-		if err := notify.ChangeEnded(tx, c); err != nil {
+		if err := recordEnd(tx, c); err != nil {
 			return err
 		}
 	}
 
 	return finishOrder(tx, o, c.Done)
+}
+
+// recordEnd records the consequences of a change that has all its results.
+func recordEnd(tx *state.Tx, c *model.Change) error {
+	if err := recordEditNotes(tx, c); err != nil {
+		return err
+	}
+
+	if err := endOverwrittenWaivers(tx, c); err != nil {
+		return err
+	}
+
+	return notify.ChangeEnded(tx, c)
 }
 
 // RecordProgress records how many steps of a running order have ended, even if their results are not final.
@@ -104,6 +117,7 @@ func recordSteps(tx *state.Tx, c *model.Change, outs []StepOutcome) (updated boo
 		}
 	}
 
+	limitEditNotes(c)
 	deleteUnwatched(tx, c.HostID, unwatched)
 	return updated
 }
@@ -139,6 +153,7 @@ func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 	t.Changed = out.Changed
 	t.Output = out.Output
 	t.Remarks = out.Remarks
+	t.Remarks.EditNote = CleanCause(out.Remarks.EditNote)
 	t.Error = model.ResourceRef{Type: t.Origin.Type, Key: t.Resource, Name: t.Origin.Name}.WithLabel(out.Error)
 
 	// Reported means that the text comes from the machine, so it may contain secrets.
@@ -230,6 +245,7 @@ type Observation struct {
 	Cause      string // the likely cause of the drift, or ""
 	At         time.Time
 	Correction model.Correction
+	EditNote   string // names the copies of the manual edits that a correction has overwritten
 }
 
 // mark returns the row that records an alert.
@@ -295,6 +311,12 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits DriftLimits
 	// adds it again if necessary.
 	if err := setUnlisted(tx, a.HostID, mark.Resource, false); err != nil {
 		return err
+	}
+
+	if o.EditNote != "" {
+		if err := notify.Resource(tx, "", a.HostID, "a correction "+CleanCause(o.EditNote)); err != nil {
+			return err
+		}
 	}
 
 	if o.Compliant {

@@ -118,6 +118,19 @@ func moveWaiver(tx *state.Tx, c *model.DriftRow) error {
 // HasWaiver reports whether a drifted resource has a waiver, even one for another deviation.
 func HasWaiver(r state.Reader, c *model.DriftRow) bool { return waiverOf(r, c) != nil }
 
+// WaiverReason returns why a waiver keeps drift from being repaired and from failing a request, or "". That holds even
+// if the resource has changed again, because the person who has waived it may still be working on it.
+func WaiverReason(r state.Reader, c *model.DriftRow) string {
+	switch {
+	case !HasWaiver(r, c):
+		return ""
+	case c.Sync == model.SyncWaived:
+		return "waived"
+	}
+
+	return "waived, but changed again: accept that with muster drift waive, or undo it with muster drift reapply"
+}
+
 // Deviations returns a digest for each attribute that differs, made of its name and its observed value.
 func Deviations(c *model.DriftRow) []string {
 	var expected, observed map[string]json.RawMessage

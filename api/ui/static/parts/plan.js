@@ -228,6 +228,13 @@ export function Plan({ plan }) {
         ?.slice(0, listedRepairs)
         .map(({ host, kind, reason }) => html`<p class="differs">${sentence(kind)} on ${host}: ${reason}</p>`)}
       ${plan.repairs?.length > listedRepairs && html`<p>And ${number(plan.repairs.length - listedRepairs)} more.</p>`}
+      ${plan.overwrites?.map(
+        ({ host, resource, waiver }) => html`
+          <p class="differs anywhere">
+            Overwrites the waived edit of ${resource} on ${host}, and ends the waiver by ${waiver.by}: ${waiver.reason}
+          </p>
+        `,
+      )}
       ${plan.leftAlone?.map(exception("muted", "Leaves alone"))}
       ${plan.gates?.map((reason) => html`<p class="differs">This will wait: ${reason}</p>`)}
       ${plan.machines?.map(({ host, effect }) => html`<p class="differs">${host}: ${effect}.</p>`)}

@@ -128,7 +128,7 @@ function Handling({ path, found }) {
   const rule = data?.resources.find(({ id }) => id === found.resource);
   const paused = rule?.drift === "enforce" && (data.pause || data.localPause) && "the host is in a maintenance window";
   const obstacle = rule?.note || paused || (found.currentState.unhealthy && "Muster restarts no running service");
-  const exceeded = found.sync !== "WAIVED" && "It has changed again, so the waiver no longer applies. ";
+  const exceeded = found.sync !== "WAIVED" && "It has changed again since it was waived. ";
   return html`
     ${
       waiver &&

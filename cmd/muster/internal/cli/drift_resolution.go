@@ -32,7 +32,10 @@ change edits the application.`
 
 const waiveHelp = `Tolerate drift temporarily. Waived drift stays visible, but it isn't corrected, sends no
 notifications and doesn't affect the host's status. It counts as drift again when the waiver ends,
-or as soon as the resource changes again, unless you pass --any.`
+or as soon as the resource changes again, unless you pass --any.
+
+A waiver doesn't block changes. A change to the resource overwrites the edit and ends the waiver.
+To hold off changes, run muster host pause.`
 
 // answerCommands declares the subcommands of "muster drift" that resolve or waive drift.
 func answerCommands() []command {
@@ -135,6 +138,10 @@ func printWaiver(did string) func(*session, client.Op) error {
 		}
 
 		noteAnswered(s, op, did, output.Field(output.Parse(doc), "resource"))
+		if s.verb == "waive" {
+			s.note("A change to the resource still overwrites it. To hold off changes, run muster host pause.")
+		}
+
 		return s.out.PrintOne(doc, waiverColumns())
 	}
 }

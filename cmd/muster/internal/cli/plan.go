@@ -198,7 +198,22 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 		b.WriteString("\nand hosts that you may not read\n")
 	}
 
+	b.WriteString(overwritesText(p))
 	b.WriteString(leftAloneText(p))
+}
+
+// overwritesText lists the waived edits that a plan overwrites, or returns "".
+func overwritesText(p *model.Plan) string {
+	if len(p.Overwrites) == 0 {
+		return ""
+	}
+
+	var b strings.Builder
+	for _, o := range p.Overwrites {
+		fmt.Fprintf(&b, "  %s  %s\n", output.OneLine(o.Host), output.OneLine(o.Resource+", "+o.Waiver.String()))
+	}
+
+	return "\nThis overwrites waived edits, and ends their waivers:\n" + b.String()
 }
 
 // leftAloneText lists the hosts that deliberately keep something other than the site declares, or returns "".

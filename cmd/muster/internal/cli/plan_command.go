@@ -170,8 +170,9 @@ func (c *comparison) hostsText() string {
 }
 
 // noteLeftAlone prints what a plan leaves alone to standard error, for output that doesn't include the plan's hosts.
+// It also names the waived edits that the plan doesn't leave alone.
 func noteLeftAlone(s *session, plan *model.Plan) {
-	for line := range strings.Lines(strings.TrimSpace(leftAloneText(plan))) {
+	for line := range strings.Lines(strings.TrimSpace(overwritesText(plan) + leftAloneText(plan))) {
 		s.note("%s", strings.TrimSuffix(line, "\n"))
 	}
 }
