@@ -3,7 +3,6 @@ package site
 import (
 	"context"
 	"fmt"
-	"path"
 	"reflect"
 	"slices"
 	"strings"
@@ -31,6 +30,7 @@ type Comparison struct {
 	unclaimed   map[string]string    // paths of what the site declares and the caller may not make it own, by ID
 	dependents  map[string]bool      // whether the caller may deploy to all dependents of an environment, by its ID
 	next        siterecord.Ownership
+	secrets     secretPlan
 }
 
 // Compare compares a site with the organization. It returns an Invalid or TooLarge error for a bad request, and a
@@ -55,6 +55,7 @@ func (org Organization) Compare(ctx context.Context, req model.SiteRequest) (*Co
 	}
 
 	wanted := &interest{hosts: map[string][]string{}, contents: map[TypedName]bool{}, owners: c.owners}
+	wanted.addGenerated(local)
 	wanted.add(local)
 	wanted.add(base)
 
@@ -89,6 +90,7 @@ func (org Organization) Compare(ctx context.Context, req model.SiteRequest) (*Co
 		c.planOwnership(local, server)
 	}
 
+	c.planSecrets(local, base, server)
 	if err := memory.spendOnDifferences(c.differences); err != nil {
 		return nil, err
 	}
@@ -200,20 +202,6 @@ func (c *Comparison) refuseMissingSecrets(objects []*Object, onServer map[string
 
 func (c *Comparison) warn(format string, args ...any) {
 	c.result.Warnings = append(c.result.Warnings, fmt.Sprintf(format, args...))
-}
-
-// generatedSettings returns the paths of the settings that a site declares with generate.
-func (t *Tree) generatedSettings() (paths []string) {
-	for _, o := range t.Objects {
-		settings := Items(o.Doc, "settings")
-		for _, key := range ItemNames(o.Doc, "settings") {
-			if !IsEmpty(settings[key].Get("generate")) {
-				paths = append(paths, path.Join(o.home, "settings", key))
-			}
-		}
-	}
-
-	return paths
 }
 
 // refuseStaleName sets c.Refusal if the site seems to name an object that another site has renamed. The site would

@@ -7,8 +7,10 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/muster-hq/muster/core/archive"
+	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/ordered"
@@ -30,6 +32,8 @@ type Operation struct {
 
 	object  *Object
 	creates bool // the result is the object's document
+	// restores has the earlier values of the secrets that it writes, by key.
+	restores map[string]*model.FormerSecretRow
 }
 
 // Digest identifies what operations write. It encodes one at a time, because many can share one large content.
@@ -41,7 +45,12 @@ func Digest(ops []Operation) string {
 			files[name] = state.Digest(content)
 		}
 
-		digests = append(digests, state.Digest(model.ToJSON([]any{op, files})))
+		removed := map[string]time.Time{}
+		for key, former := range op.restores {
+			removed[key] = former.Removed
+		}
+
+		digests = append(digests, state.Digest(model.ToJSON([]any{op, files, removed})))
 	}
 
 	return state.Digest(model.ToJSON(digests))
@@ -122,6 +131,8 @@ func (c *Comparison) Operations() (edits, provisions []Operation, err error) {
 		}
 	}
 
+	c.addRestorations(edits)
+
 	// Everything else uses the new names, and settings are checked against the applications' new parameters.
 	return slices.Concat(renames, applications, edits), provisions, nil
 }
@@ -144,7 +155,7 @@ func (o *Object) deletion(owned set) (ops []Operation) {
 func (d *Difference) operations() (ops []Operation) {
 	o := d.local
 	switch {
-	case d.Action == Create || o.Name != d.server.Name: // a host may switch to another platform or distribution
+	case d.Action == Create || d.replacesObject():
 		ops = append(ops, o.creation())
 	case o.Whole && o.Type.Files && len(d.Fields) > 0:
 		ops = append(ops, o.op(o.Type.Route+".update").withFlag("parts").withBody(o.WithInlineContents(o.Doc)))
@@ -282,7 +293,7 @@ func (c *Comparison) Run(tx *state.Tx, ops []Operation, write func(Operation) (a
 	before := tx.Snapshot()
 	for _, op := range ops {
 		o := op.object
-		result, err := write(op)
+		result, err := orchestrate.WithFormerSecrets(tx, op.restores, func() (any, error) { return write(op) })
 		if err != nil {
 			return withTitle(strings.TrimPrefix(o.Source+": "+o.Title(), ": "), err)
 		}
@@ -294,6 +305,10 @@ func (c *Comparison) Run(tx *state.Tx, ops []Operation, write func(Operation) (a
 			c.ids[o.home] = doc.UUID
 			c.next.Gained = append(c.next.Gained, doc.UUID)
 			c.recordFields(o, o.declaredFields())
+		}
+
+		if err := c.finishRestoration(tx, op); err != nil {
+			return err
 		}
 	}
 

@@ -33,8 +33,9 @@ type Organization struct {
 
 // interest is the part of an organization that the comparison with a site needs.
 type interest struct {
-	hosts    map[string][]string // names of the declared hosts, by the name of their environment
-	contents map[TypedName]bool  // the objects whose files are compared
+	hosts     map[string][]string // names of the declared hosts, by the name of their environment
+	contents  map[TypedName]bool  // the objects whose files are compared
+	generated map[unit]bool       // the settings that are declared with generate
 	owners
 }
 
@@ -50,6 +51,14 @@ func (in *interest) add(site *Tree) {
 	for _, o := range site.Objects {
 		in.contents[TypedName{o.Type.Name, o.Name}] = true
 		in.contents[TypedName{o.Type.Name, o.RenamedFrom}] = true
+	}
+}
+
+// addGenerated adds the settings that a site declares with generate.
+func (in *interest) addGenerated(site *Tree) {
+	in.generated = map[unit]bool{}
+	for _, s := range site.generatedSettings() {
+		in.generated[unit{s.owner.home, s.key}] = true
 	}
 }
 
@@ -183,13 +192,15 @@ func (l *loader) unmaskEmptyDefaults(o *Object) {
 	}
 }
 
-// addHiddenSecrets adds the sealed secrets and the site's own secrets that a document omits because the caller may not
-// read them. They have no value to compare, so every guess differs. Sealing is randomized, so a sealed text can't
-// confirm a guess either.
+// addHiddenSecrets adds secrets that a document omits because the caller may not read them: the sealed ones, the ones
+// that any site owns, and the ones that this site would otherwise generate again. They have no value to compare, so
+// every guess differs. Sealing is randomized, so a sealed text can't confirm a guess either.
 func (l *loader) addHiddenSecrets(o *Object) {
 	shown := Items(o.Doc, "settings")
 	for _, row := range lookup.SettingRows(l.State, idIn(o.Doc)) {
-		if shown[row.Name] != nil || (row.Sealed == "" && !l.interest.recorded[row.ID]) {
+		isOwned := l.interest.recorded[row.ID] || l.interest.foreign[row.ID]
+		isNeeded := row.Sealed != "" || isOwned || l.interest.generated[unit{o.home, row.Name}]
+		if shown[row.Name] != nil || !isNeeded {
 			continue
 		}
 

@@ -50,7 +50,7 @@ func (c *Comparison) planOwnership(local, server *Tree) {
 	c.unclaimed = map[string]string{}
 	c.dependents = map[string]bool{}
 	c.next.Versions = c.nextVersions(local, server)
-	c.next.Generated = local.all().generatedSettings()
+	c.next.FormerNames = c.formerNames()
 	maps.Copy(c.next.Fields, c.record.Fields)
 
 	var conflicts []string
@@ -235,10 +235,14 @@ func (t *Tree) ids() (ids []string) {
 // IsRecorded reports whether Record has anything to store.
 func (c *Comparison) IsRecorded() bool { return c.result.HasWrites && c.request.Hotfix == "" }
 
-// Record stores the apply in the site's record, and returns that record. Call it after the last Run. It writes nothing
-// for a hotfix, which the site's next apply need not include, or if nothing has changed.
+// Record stores the apply in the site's record, and returns that record. Call it after the last Run. The record stays
+// the same for a hotfix, which the site's next apply need not include, or if nothing has changed.
 // isLast is the result of MayReplaceLastApply.
 func (c *Comparison) Record(tx *state.Tx, isLast bool) (model.Site, error) {
+	if err := c.recordFormerSecrets(tx); err != nil {
+		return model.Site{}, err
+	}
+
 	if !c.IsRecorded() {
 		return siterecord.Get(tx, c.org.Row.ID, c.request.Site), nil
 	}
@@ -257,6 +261,7 @@ func (c *Comparison) Record(tx *state.Tx, isLast bool) (model.Site, error) {
 		}
 	}
 
+	c.recordGenerated(tx)
 	return siterecord.Record(tx, c.org.Row.ID, c.request, c.next, isLast)
 }
 

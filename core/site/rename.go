@@ -67,8 +67,8 @@ func namesInSelector(v any) (used []TypedName) {
 	return used
 }
 
-// inferRenames sets RenamedFrom for each application of a site that returns to an earlier name, if the site would
-// otherwise replace it. A git revert of a rename has no renamedFrom, and must not uninstall anything.
+// inferRenames sets RenamedFrom for each object of a site that returns to an earlier name, if the site would otherwise
+// replace it. A git revert of a rename has no renamedFrom, and must not uninstall anything.
 func (c *Comparison) inferRenames(site *Tree) {
 	isNamed := map[TypedName]bool{}
 	for _, o := range site.all().Objects {
@@ -77,23 +77,40 @@ func (c *Comparison) inferRenames(site *Tree) {
 	}
 
 	r := c.org.State
-	exists := func(name string) bool {
-		return state.Any[model.ApplicationRow](r, model.ObjectNamed(c.org.Row.ID, name))
-	}
 	for _, o := range site.Objects {
-		if o.Type.Name != "application" || exists(o.Name) || exists(o.RenamedFrom) {
+		exists := func(name string) bool {
+			return len(state.RowKeys(r, o.Type.Name, model.ObjectNamed(c.org.Row.ID, name))) > 0
+		}
+		if !IsRenamable(o.Type) || exists(o.Name) || exists(o.RenamedFrom) {
 			continue
 		}
 
-		for _, id := range revision.FormerApplications(r, c.org.Row.ID, o.Name) {
-			app, ok := state.Get[model.ApplicationRow](r, id)
-			if ok && c.owned[id] && !isNamed[TypedName{o.Type.Name, app.Name}] {
-				o.RenamedFrom = app.Name
-				isNamed[TypedName{o.Type.Name, app.Name}] = true
+		for _, id := range c.formerlyNamed(o) {
+			row, _ := state.GetRow(r, o.Type.Name, id)
+			renamed, ok := row.(interface{ Base() *model.Object })
+			if ok && c.owned[id] && !isNamed[TypedName{o.Type.Name, renamed.Base().Name}] {
+				o.RenamedFrom = renamed.Base().Name
+				isNamed[TypedName{o.Type.Name, o.RenamedFrom}] = true
 				break
 			}
 		}
 	}
+}
+
+// formerlyNamed returns the IDs of the objects that have had the name of a site's object. They may have other types.
+func (c *Comparison) formerlyNamed(o *Object) (ids []string) {
+	if o.Type.Name == "application" {
+		return revision.FormerApplications(c.org.State, c.org.Row.ID, o.Name)
+	}
+
+	for id, names := range c.record.FormerNames {
+		if slices.Contains(names, o.Name) {
+			ids = append(ids, id)
+		}
+	}
+
+	slices.Sort(ids)
+	return ids
 }
 
 // withRenames returns the server's tree t with the paths that its objects have after the renames in a site, so that a
@@ -186,3 +203,21 @@ func withRenameFields(all []Difference, desired *Tree, onServer map[string]*Obje
 
 // renames reports whether the object's name is one of its differences.
 func (d *Difference) renames() bool { return len(d.Fields) > 0 && d.Fields[0].list == renamePart }
+
+// maxFormerNames is how many earlier names of one object a site's record keeps.
+const maxFormerNames = 10
+
+// formerNames returns the value of SiteRow.FormerNames after the apply. Revisions have the names of applications.
+func (c *Comparison) formerNames() map[string][]string {
+	all := map[string][]string{}
+	maps.Copy(all, c.record.FormerNames)
+	for _, d := range c.differences {
+		if d.renames() && d.local.Type.Name != "application" {
+			id := idIn(d.server.Doc)
+			names := append([]string{d.server.beforeRename.Name}, all[id]...)
+			all[id] = names[:min(len(names), maxFormerNames)]
+		}
+	}
+
+	return all
+}

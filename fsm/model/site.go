@@ -94,6 +94,8 @@ type SiteComparison struct {
 	Differences []SiteDifference `json:"differences,omitempty"` // creations and updates, and then deletions
 	// DeletedSecrets has the paths of the secret settings that would be deleted. Only a plan has them.
 	DeletedSecrets []string `json:"deletedSecrets,omitempty"`
+	// RestoredSecrets lists the generated secrets that would get their earlier values back.
+	RestoredSecrets []RestoredSecret `json:"restoredSecrets,omitempty"`
 	// HasWrites is whether applying the site would change objects, or the record of its commit and of what it owns.
 	HasWrites bool     `json:"hasWrites,omitempty"`
 	Refusal   string   `json:"refusal,omitempty"`  // why the site cannot be applied
@@ -208,9 +210,11 @@ type SiteRow struct {
 	// Versions has digests of the last applied versions, oldest first, with which Muster recognizes a revert. Its keys
 	// are "roles" and "hosts" for all objects of those types, and a role's ID for that role's selector.
 	Versions map[string][]string `json:"versions,omitempty"`
-	// Generated has the paths of the settings that the site declares with generate, such as "roles/db/settings/password".
+	// Generated has the sorted IDs of the settings in Objects that the site last declared with generate.
 	// An apply keeps their values, so changing them causes no warning.
 	Generated []string `json:"generated,omitempty"`
+	// FormerNames has the earlier names of the roles and environments that the site has renamed, by their IDs.
+	FormerNames map[string][]string `json:"formerNames,omitempty"`
 	// Fields has the fields that the site declares, by the IDs of the objects that it describes only in part. Every
 	// declared host has an entry, so that a comparison finds the site's hosts without reading the others.
 	Fields map[string][]string `json:"fields,omitempty"`

@@ -106,7 +106,7 @@ func dependentsByTable() map[string][]dependents {
 	add(false, org, &model.DocumentHistory{})
 	add(false, (*model.DocumentHistory)(nil).Table(), &model.DocumentVersionRow{})
 	add(false, org, &model.MachineTimeline{}, &model.SiteRow{}, &model.HostSessionRow{}, &model.StoredRequestRow{})
-	add(false, org, &model.RevisionRow{}, &model.UnreleasedRow{}, &model.HostListRow{})
+	add(false, org, &model.RevisionRow{}, &model.UnreleasedRow{}, &model.HostListRow{}, &model.FormerSecretRow{})
 	add(false, org, deferred, &model.RolloutRow{}, &model.StagedRunRow{})
 	add(false, (*model.RolloutRow)(nil).Table(), &model.ExecutionRow{}, &model.RolloutHostRow{})
 	add(true, deferred.Table(), &model.DeferredProgress{})

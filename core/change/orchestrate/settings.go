@@ -82,6 +82,10 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 	}
 
 	stamp := stampOfSetting(tx, p.owner, &doc, old)
+	if former := returningSecret(tx, &doc); former != nil {
+		stamp = former.Stamp // so that nothing changes for a host that has missed the removal
+	}
+
 	p.noteTemplateLike(tx, &doc)
 
 	// unchecked is true for a value that the client did not send literally, such as a masked secret that was restored.
@@ -140,6 +144,7 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 		tx.Note(writtenLink(row.Key()))
 	}
 
+	forgetFormerSecret(tx, old)
 	return row, state.Put(tx, row)
 }
 
@@ -157,7 +162,11 @@ func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.S
 		doc.Sealed = ""
 	}
 
-	switch {
+	switch former := returningSecret(tx, doc); {
+	case former != nil:
+		doc.Value = former.Value
+		doc.Schema = model.SecretSchema(doc.Schema)
+		return true, nil
 	case doc.Hosts != "":
 		return true, delivery.FillHostList(tx, p.owner, doc, old)
 	case doc.Generate > 0:
@@ -413,6 +422,9 @@ func DeleteSetting(tx *state.Tx, o model.Owner, key string, t delivery.Trigger) 
 }
 
 func deleteSetting(tx *state.Tx, owner model.Owner, key string) {
+	old, _ := state.Get[model.SettingRow](tx, model.SettingKey(owner.ID, key))
+	forgetFormerSecret(tx, old)
+
 	tx.Note(deletedSetting{Owner: owner, Key: key})
 	state.Delete[model.SettingRow](tx, model.SettingKey(owner.ID, key))
 }

@@ -152,6 +152,9 @@ func tables() []state.TableDef {
 		internal(plaintext, state.TableOptions[model.RequestMark]{}),
 		internal(plaintext, state.TableOptions[model.DeferredCounter]{}),
 		internal(plaintext, state.TableOptions[model.SiteRow]{}),
+		internal(sealed, onDisk(state.TableOptions[model.FormerSecretRow]{
+			Sealed: func(_ state.Reader, f *model.FormerSecretRow) string { return f.Setting.Owner.OrgID },
+		})),
 		internal(plaintext, state.TableOptions[model.BackupRow]{}),
 		internal(sealed, state.TableOptions[model.AuditExportRow]{}),
 		internal(plaintext, state.TableOptions[model.AuditCursorRow]{}),

@@ -110,6 +110,7 @@ func hasHistoryChanged(changed *state.Difference, orgID string) bool {
 	orgRange := model.ObjectsOf(orgID)
 	return state.RangeChanged[model.RolloutRow](changed, orgRange) ||
 		state.RangeChanged[model.StagedRunRow](changed, orgRange) ||
+		state.RangeChanged[model.FormerSecretRow](changed, orgRange) ||
 		state.RangeChanged[model.RevisionRow](changed, orgRange)
 }
 
@@ -158,6 +159,10 @@ func (c *Cleaner) deleteOldOf(
 
 	limits := retention{view: view, age: c.rolloutAge(), due: due}
 	if err := deleteOldRevisions(ctx, store, &limits, orgID, maxRevisions); err != nil {
+		return 0, due, err
+	}
+
+	if err := deleteOldSecrets(ctx, store, &limits, orgID); err != nil {
 		return 0, due, err
 	}
 
@@ -299,6 +304,27 @@ func deleteOldRevisions(ctx context.Context, store delivery.Store, limits *reten
 	}
 
 	return deleteInBatches(ctx, store, expired, state.Delete[model.RevisionRow])
+}
+
+// deleteOldSecrets deletes the secrets that sites removed more than maxAge ago.
+func deleteOldSecrets(ctx context.Context, store delivery.Store, limits *retention, orgID string) error {
+	isExpired := func(row *model.FormerSecretRow) bool { return limits.view.Now().Sub(row.Removed) >= maxAge }
+
+	var expired []string
+	for _, row := range state.List[model.FormerSecretRow](limits.view, model.ObjectsOf(orgID)) {
+		if isExpired(row) {
+			expired = append(expired, row.Key())
+		} else {
+			limits.checkAgainAt(row.Removed.Add(maxAge))
+		}
+	}
+
+	return deleteInBatches(ctx, store, expired, func(tx *state.Tx, key string) {
+		// An apply may have stored a later value in the meantime.
+		if row, ok := state.Get[model.FormerSecretRow](tx, key); ok && isExpired(row) {
+			state.Delete[model.FormerSecretRow](tx, key)
+		}
+	})
 }
 
 // deleteInBatches calls remove for each key, with up to commitRows keys in one commit.

@@ -111,7 +111,7 @@ func survivesApply(tx *state.Tx, setting *model.SettingRow) bool {
 	r := tx.Untracked()
 	return model.ParseSecrecy(setting.Schema).Whole() && slices.ContainsFunc(
 		state.List[model.SiteRow](r, model.ObjectsOf(setting.Owner.OrgID)), func(site *model.SiteRow) bool {
-			return site.Owns(setting.ID) && slices.Contains(site.Generated, title(r, setting))
+			return site.Owns(setting.ID) && slices.Contains(site.Generated, setting.ID)
 		})
 }
 

@@ -84,9 +84,10 @@ type Ownership struct {
 	Lost   []string // IDs that the site no longer owns
 
 	// These replace the fields of model.SiteRow.
-	Versions  map[string][]string
-	Generated []string
-	Fields    map[string][]string
+	Versions    map[string][]string
+	Generated   []string
+	FormerNames map[string][]string
+	Fields      map[string][]string
 }
 
 // Record stores what a site owns after an apply. If isLast is set, that apply becomes the site's last one. Record
@@ -107,7 +108,9 @@ func Record(tx *state.Tx, orgID string, doc model.SiteRequest, owned Ownership, 
 	slices.Sort(row.Objects)
 	row.Objects = slices.Compact(row.Objects)
 	row.Versions = owned.Versions
-	row.Generated = owned.Generated
+	row.Generated = slices.DeleteFunc(slices.Clone(owned.Generated), func(id string) bool { return !row.Owns(id) })
+	row.FormerNames = maps.Clone(owned.FormerNames)
+	maps.DeleteFunc(row.FormerNames, func(id string, _ []string) bool { return !row.Owns(id) })
 	replaceFields(tx, row, owned.Fields)
 	if isLast {
 		row.LastApply = model.SiteApply{

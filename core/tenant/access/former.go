@@ -2,6 +2,7 @@ package access
 
 import (
 	"maps"
+	"strings"
 
 	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
@@ -81,4 +82,32 @@ func mergeFormer(a, b Grants) map[string]model.Permissions {
 	}
 
 	return merged
+}
+
+// WasRestricted reports whether the groups of a deleted host or environment may have kept its secrets from someone who
+// would get them from the level above. envID is the environment that is above a host now, or "".
+func WasRestricted(r state.Reader, id, envID string) bool {
+	row, ok := state.Get[model.FormerAccessRow](r, id)
+	if !ok {
+		return false
+	}
+
+	revealing := model.PermissionsOf(model.PermSecrets, model.PermDeploy, model.PermShell)
+	for member, limit := range row.Members {
+		if limit.Has(model.PermSecrets) {
+			continue
+		}
+
+		// Anyone could be in a provider's group.
+		inherited := model.AllPermissions
+		if !strings.HasPrefix(member, model.ProviderGroupPrefix) {
+			inherited = GroupGrants(r, member, row.OrgID).At(envID, "")
+		}
+
+		if (inherited&revealing)&^limit != 0 {
+			return true
+		}
+	}
+
+	return false
 }

@@ -299,7 +299,8 @@ func changedSettings(d model.SiteDifference) string {
 	return ": " + strings.Join(names, ", ")
 }
 
-// loss is an application that a plan uninstalls, or a secret that it deletes. It has the fields of a difference.
+// loss is an application that a plan uninstalls, or a secret that it deletes or restores. It has the fields of a
+// difference.
 type loss struct {
 	model.SiteDifference
 	Hosts []string `json:"hosts,omitempty"`
@@ -320,6 +321,15 @@ func losses(plan *model.Plan) (all []loss) {
 	for _, path := range plan.Site.DeletedSecrets {
 		secret := model.SiteDifference{Action: site.Delete, Kind: "secret", Path: path, Title: "the secret " + path}
 		all = append(all, loss{SiteDifference: secret})
+	}
+
+	for _, restored := range plan.Site.RestoredSecrets {
+		all = append(all, loss{SiteDifference: model.SiteDifference{
+			Action: "restore",
+			Kind:   "secret",
+			Path:   restored.Path,
+			Title:  "the earlier value of the secret " + restored.Path + " (to rotate it: " + restored.Rotate + ")",
+		}})
 	}
 
 	return all

@@ -167,3 +167,25 @@ func TestSiteMayDropEnvironmentWithRoleThatSelectsIt(t *testing.T) {
 	e.expectNames("env list")
 	e.expectNames("role list")
 }
+
+func TestRevertedRenameOfARoleAndAnEnvironmentIsARename(t *testing.T) {
+	t.Parallel()
+	e, site := shopWithRole(t)
+	e.ok("setting set manual 1 --role web --detach")
+	edits := [][3]string{
+		{"roles.yaml", "web: {hosts: 'env:Dev'", "front: {renamedFrom: web, hosts: 'env:Test'"},
+		{"muster.yaml", "Dev:", "Test:\n    renamedFrom: Dev"},
+	}
+
+	for _, edit := range edits {
+		e.edit(edit[0], edit[1], edit[2])
+	}
+
+	e.expectUntouched(site, "Test", "extra")
+	for _, edit := range edits {
+		e.edit(edit[0], edit[2], edit[1])
+	}
+
+	e.expectUntouched(site, "Dev", "extra")
+	e.expectNames("setting list --role web", "manual", "size")
+}
