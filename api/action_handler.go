@@ -377,7 +377,7 @@ func completePlan(c *call, r state.Reader, at scope, plan *model.Plan) {
 	plan.Gates = c.gates.notes
 	if c.rollout != nil {
 		plan.Waves = c.rollout.Waves
-		plan.ByEnvironment = len(c.rollout.Environments) > 0
+		plan.ByEnvironment = len(c.rollout.Environments)+len(c.rollout.Soaks) > 0
 		if len(plan.Environments) == 1 {
 			// An environment that the request itself creates or renames is not found.
 			if env, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, plan.Environments[0]); err == nil {

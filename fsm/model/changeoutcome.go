@@ -59,6 +59,8 @@ type Outcome struct {
 	Rollouts []RolloutProgress `json:"rollouts,omitempty"`
 	// Machines names the requested hosts whose new machine is ready.
 	Machines []string `json:"machines,omitempty"`
+	// Soaking is true while a rollout that the change waits for is watching a host during its soak.
+	Soaking bool `json:"soaking,omitempty"`
 }
 
 // OutcomeReason is one cause that keeps hosts from having a change.

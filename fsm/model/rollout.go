@@ -74,6 +74,8 @@ type RolloutRow struct {
 
 	// Environments has the waves of environments that have their own, by id. Their hosts do not count for Waves.
 	Environments map[string]Waves `json:"environments,omitempty"`
+	// Soaks has the default soaks of environments, by ID. Waves.Soak takes precedence.
+	Soaks map[string]string `json:"soaks,omitempty"`
 
 	// An action on a selection is carried out for each host when its turn comes.
 	Action   *HostAction `json:"action,omitempty"`
@@ -120,15 +122,19 @@ type RolloutRow struct {
 func (r *RolloutRow) InWaves() bool { return r.Waves != Waves{} }
 
 // EffectiveWaves returns the waves of a rollout whose hosts are all in one environment. That environment may set the
-// batch and the limit of failures, while the other options remain the rollout's.
+// batch, the limit of failures and the soak, while the other options remain the rollout's.
 func (r *RolloutRow) EffectiveWaves(envID string) Waves {
 	waves := r.Waves
 	waves.Batch = r.WavesIn(envID).Batch
 	waves.MaxFailures = r.WavesIn(envID).MaxFailures
+	waves.Soak = cmp.Or(waves.Soak, r.Soaks[envID])
 	return waves
 }
 
-// WavesIn returns the waves for the hosts of an environment.
+// VerifiesIn reports whether the hosts of an environment have to pass a health check or a soak after their changes.
+func (r *RolloutRow) VerifiesIn(envID string) bool { return r.EffectiveWaves(envID).Verifies() }
+
+// WavesIn returns the waves that limit the batch and the failures of an environment's hosts.
 func (r *RolloutRow) WavesIn(envID string) Waves { return cmp.Or(r.Environments[envID], r.Waves) }
 
 // HaltIn returns the effective value of Halt in the given epoch. A restore starts a new epoch and pauses all rollouts,

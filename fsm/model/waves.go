@@ -84,6 +84,21 @@ func (w Waves) Validate() error {
 	return nil
 }
 
+// ValidateDefault is like Validate for the waves of an organization or an environment.
+func (w Waves) ValidateDefault() error {
+	if w.Canary != "" {
+		return InvalidAt("waves.canary",
+			"a canary cannot be the default, because no host is part of every change: specify it with each request")
+	}
+
+	if w.Check != "" {
+		return InvalidAt("waves.check", "a check cannot be the default, because none fits every change: "+
+			"declare a health check in the application, or specify the check with each request")
+	}
+
+	return w.Validate()
+}
+
 // isValidCheck reports whether a health check command is a single non-blank line of at most maxCheck bytes.
 func isValidCheck(command string) bool {
 	isOneLine := utf8.ValidString(command) && !strings.ContainsFunc(command, unicode.IsControl)

@@ -280,6 +280,7 @@ func (w *write) hold(
 		return err
 	}
 
+	paceForSoaks(tx, ro, hosts, len(others) > 0)
 	SetWaves(tx.Untracked(), ro, waves, len(hosts) > 1)
 	if len(others) == 0 && (!ro.InWaves() || len(hosts)+len(ro.Windows) == 0) {
 		return errNothingToHold

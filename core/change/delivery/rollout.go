@@ -58,7 +58,7 @@ func NewRolloutID(tx *state.Tx, orgID string) string {
 func SetWaves(r state.Reader, ro *model.RolloutRow, waves model.Waves, several bool) {
 	var defaults model.Waves
 	if org, ok := state.Get[model.OrganizationRow](r, ro.OrgID); ok && several {
-		defaults = org.Waves
+		defaults = limitsOf(org.Waves)
 
 		// An environment's own waves apply to its hosts, unless the request sets the batch size or failure limit.
 		if waves.Batch == "" && waves.MaxFailures == 0 {
@@ -79,7 +79,7 @@ func SetWaves(r state.Reader, ro *model.RolloutRow, waves model.Waves, several b
 
 	// The check is a health check command that runs with its author's permissions, and the soak is the wait before it
 	// is repeated. A revert inherits neither, because an edit's check need not pass on the earlier state. Only a
-	// replaced rollout can provide a default check: see checkDefaultWaves.
+	// replaced rollout can provide a default check: see Waves.ValidateDefault.
 	if waves.Check != "" {
 		ro.Author = waves.Author
 	} else if !ro.Reverts && defaults.Check != "" {
@@ -143,12 +143,17 @@ func completeWaves(w model.Waves) model.Waves {
 	return w
 }
 
+// limitsOf returns only the batch and the limit of failures. A default soak is independent of them: see DefaultSoaks.
+func limitsOf(w model.Waves) model.Waves {
+	return model.Waves{Batch: w.Batch, MaxFailures: w.MaxFailures}
+}
+
 // environmentWaves returns the default waves of each environment that sets its own, by environment id.
 func environmentWaves(r state.Reader, orgID string) map[string]model.Waves {
 	all := map[string]model.Waves{}
 	for _, e := range lookup.All[model.EnvironmentRow](r, orgID) {
-		if e.Waves != (model.Waves{}) {
-			all[e.ID] = completeWaves(e.Waves)
+		if limits := limitsOf(e.Waves); limits != (model.Waves{}) {
+			all[e.ID] = completeWaves(limits)
 		}
 	}
 
@@ -270,7 +275,7 @@ func errCanaryUnaffected() error {
 func mayNeedWaves(tx *state.Tx, ro *model.RolloutRow, requested model.Waves) bool {
 	trial := *ro
 	SetWaves(tx.Untracked(), &trial, requested, true)
-	return trial.InWaves() || len(pacingGates(tx, ro)) > 0
+	return trial.InWaves() || len(pacingGates(tx, ro)) > 0 || len(DefaultSoaks(tx.Untracked(), ro)) > 0
 }
 
 // keepLimits makes a rollout keep the canary, the check and the smaller batch of another one, in each environment.
@@ -548,7 +553,7 @@ func handOver(tx *state.Tx, ro *model.RolloutRow, change model.Change) error {
 	rest.Cause = ro.Cause
 	rest.Clearance = ro.Clearance
 	rest.Environments = ro.Environments
-	rest.Waves = model.Waves{Batch: ro.Waves.Batch, MaxFailures: ro.Waves.MaxFailures}
+	rest.Waves = limitsOf(ro.Waves)
 	rest.Active = rest.InWaves()
 	rest.Concurrency = ro.Concurrency
 

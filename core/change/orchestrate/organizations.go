@@ -19,7 +19,7 @@ func CreateOrganization(
 		return nil, err
 	}
 
-	if err := checkDefaultWaves(doc.Waves); err != nil {
+	if err := doc.Waves.ValidateDefault(); err != nil {
 		return nil, err
 	}
 
@@ -151,7 +151,7 @@ func UpdateOrganization(tx *state.Tx, orgID string, patch []byte) (*model.Organi
 			return nil, err
 		}
 
-		if err := checkDefaultWaves(doc.Waves); err != nil {
+		if err := doc.Waves.ValidateDefault(); err != nil {
 			return nil, err
 		}
 
@@ -216,7 +216,7 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 		return nil, err
 	}
 
-	if err := checkDefaultWaves(doc.Waves); err != nil {
+	if err := doc.Waves.ValidateDefault(); err != nil {
 		return nil, err
 	}
 
@@ -303,7 +303,7 @@ func patchEnvironmentFields(env *model.EnvironmentRow, patch []byte) error {
 		return err
 	}
 
-	if err := checkDefaultWaves(doc.Waves); err != nil {
+	if err := doc.Waves.ValidateDefault(); err != nil {
 		return err
 	}
 
@@ -394,21 +394,6 @@ func mergeGates(old model.Gates, patch []byte) (model.Gates, error) {
 	}
 
 	return doc.Gates, doc.Gates.Validate()
-}
-
-// checkDefaultWaves returns Invalid if the waves cannot be the default of an organization or environment.
-func checkDefaultWaves(w model.Waves) error {
-	if w.Canary != "" {
-		return model.Errorf(model.Invalid,
-			"waves: a canary cannot be the default, because no host is part of every change: specify it with each request")
-	}
-
-	if w.Verifies() {
-		return model.Errorf(model.Invalid,
-			"waves: a check or a soak cannot be the default, because none fits every change: specify it with each request")
-	}
-
-	return w.Validate()
 }
 
 // renameSource updates the environments that are promoted from a renamed one.

@@ -39,6 +39,7 @@ func (j *judge) judgeOwnRollout(id string) {
 	if progress.State != model.RolloutReplaced || ro.ReplacedBy == "" {
 		hostsIn := func(want model.RolloutState) []model.RolloutHost { return j.Hosts(ro, want) }
 		j.judgeProgress(progress, hostsIn, j.retryCommand(ro))
+		j.result.Soaking = j.result.Soaking || j.IsSoaking(ro)
 		return
 	}
 
@@ -203,6 +204,7 @@ func (j *judge) judgeWaitingHost(open rollout.Unfinished, h *host, waiting model
 		j.addHost(h, failed("rollout "+open.ID+" has stopped before reaching ", j.continueCommand(open)), open.Reason)
 	case !open.IsBlocked:
 		j.addHost(h, running(notAppliedYet), "rollout "+open.ID+" has not finished")
+		j.result.Soaking = j.result.Soaking || (open.IsSoaking && h.isVisible)
 	case j.explained[h.Row.ID]: // a host that lacks several rollouts is listed once
 	case h.Summary.Status == model.StatusOffline:
 		j.addHost(h, j.blockedCause(open.ID, open.State, waiting), h.Summary.Reason)

@@ -129,6 +129,7 @@ func afterCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) e
 // a second check) after a first successful check if the rollout has one, and otherwise ends the host's turn. If the
 // host has new changes, the check is repeated after them.
 func endCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, failure string) error {
+	soak := ro.EffectiveWaves(row.EnvID).SoakTime()
 	soaked := !row.SoakEnds.IsZero()
 	switch broken := newDriftReason(tx, row); {
 	case hasOpenChanges(tx, row):
@@ -141,9 +142,9 @@ func endCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, fai
 		return failCheck(tx, row, "the check failed after the soak: "+failure)
 	case failure != "":
 		return failCheck(tx, row, "the check failed: "+failure)
-	case !soaked && ro.Waves.SoakTime() > 0:
+	case !soaked && soak > 0:
 		row.Check = model.CheckSoaking
-		row.SoakEnds = tx.Now().Add(ro.Waves.SoakTime())
+		row.SoakEnds = tx.Now().Add(soak)
 		return state.Put(tx, row)
 	}
 
@@ -155,6 +156,17 @@ func endCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, fai
 func failCheck(tx *state.Tx, row *model.RolloutHostRow, reason string) error {
 	row.Check = model.CheckFailed
 	return agents.EndRolloutHost(tx, row, model.RolloutFailed, reason)
+}
+
+// IsSoaking reports whether one of a rollout's hosts is in its soak.
+func (v Viewer) IsSoaking(ro *model.RolloutRow) bool {
+	return (ro.Waves.Soak != "" || len(ro.Soaks) > 0) && v.load(ro).isSoaking()
+}
+
+func (s status) isSoaking() bool {
+	return slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
+		return row.State == model.RolloutRunning && row.Check == model.CheckSoaking
+	})
 }
 
 // checkWaitReason returns what a running host waits for after its work, or "".

@@ -156,7 +156,8 @@ func FailedChecks(r state.Reader, orgID string, isIncluded func(*model.RolloutRo
 		case isRepair(ro) && !ro.Waves.Verifies(): // it doesn't make up for a check
 		case ro.Outcome == "" && isIncluded(ro):
 			for _, row := range state.List[model.RolloutHostRow](r, model.FailedHostsOf(ro.Key())) {
-				if ro.Waves.Verifies() && !hasSucceededIn(r, row.HostID, later) && !(status{RolloutRow: ro}).isObsolete(r, row) {
+				if ro.VerifiesIn(row.EnvID) && !hasSucceededIn(r, row.HostID, later) &&
+					!(status{RolloutRow: ro}).isObsolete(r, row) {
 					failing[row.HostID] = cmp.Or(failing[row.HostID], ro)
 				}
 			}
@@ -183,6 +184,7 @@ func hasSucceededIn(r state.Reader, hostID string, keys []string) bool {
 type Unfinished struct {
 	*model.RolloutRow
 	State     model.RolloutState
+	IsSoaking bool                // one of its hosts is in its soak
 	IsBlocked bool                // see model.RolloutProgress.Blocked
 	Waiting   []model.RolloutHost // only the hosts of a blocked rollout have more than their ID
 
@@ -202,6 +204,7 @@ func (v Viewer) ListUnfinished() (all []Unfinished) {
 		open := Unfinished{
 			RolloutRow:   ro,
 			State:        s.state(),
+			IsSoaking:    s.isSoaking(),
 			IsBlocked:    v.isBlocked(s, s.holdingUp(v.State)),
 			HasRecovered: s.Halt == model.RolloutStopped && !s.NeedsDecision() && s.isPastFailures(v.State),
 		}

@@ -50,7 +50,7 @@ func (s status) isObsolete(r state.Reader, row *model.RolloutHostRow) bool {
 	}
 
 	// A check still has to pass, unless it was for an earlier version.
-	if row.Reason != "" || s.Waves.Verifies() {
+	if row.Reason != "" || s.VerifiesIn(row.EnvID) {
 		return len(correctionsOf(r, row)) > 0
 	}
 

@@ -224,7 +224,7 @@ func (v Viewer) describe(all, visible status) model.Rollout {
 	}
 
 	doc.ByEnvironment = slices.ContainsFunc(visible.rows, func(row *model.RolloutHostRow) bool {
-		return visible.WavesIn(row.EnvID) != visible.Waves
+		return visible.EffectiveWaves(row.EnvID) != visible.Waves
 	})
 
 	isElsewhere := func(row *model.RolloutHostRow) bool { return row.EnvID != visible.rows[0].EnvID }

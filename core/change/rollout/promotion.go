@@ -198,7 +198,7 @@ func (s status) hasPassedLater(
 
 	// A failed handler also stops counting without a repair, once its application is gone.
 	// A dismissed change, which is deleted, proves nothing.
-	isMoot := row.Reason == "" && !s.Waves.Verifies() && len(agents.ChangesOf(r, row)) > 0 &&
+	isMoot := row.Reason == "" && !s.VerifiesIn(row.EnvID) && len(agents.ChangesOf(r, row)) > 0 &&
 		countLaterChanges(r, row) <= maxLaterChanges && !hasFailures(r, row.HostID)
 	isRepaired := s.isObsolete(r, row) && len(repairsOf(r, row)) > 0
 	return (isMoot || isRepaired) && !slices.ContainsFunc(correctionsOf(r, row), staysBehind)

@@ -112,6 +112,7 @@ func (p *Repairs) newRollout(tx *state.Tx, waves model.Waves) (_ *model.RolloutR
 
 	// Only a rollout in waves lets a host wait until it is online and idle.
 	ro.Paced = true
+	ro.Soaks = delivery.DefaultSoaks(tx.Untracked(), ro)
 	delivery.SetWaves(tx.Untracked(), ro, waves, true)
 	ro.Author = waves.Author
 	ro.Unlisted = len(ids)

@@ -35,7 +35,7 @@ type step struct {
 // If both have to wait, the earlier wake-up time is returned.
 func (w World) next(r state.Reader, s status) step {
 	var check step
-	if s.Waves.Verifies() && s.Halt != model.RolloutPaused {
+	if (s.Waves.Verifies() || len(s.Soaks) > 0) && s.Halt != model.RolloutPaused {
 		check = w.nextCheck(r, s)
 		if check.rollout != nil {
 			return check

@@ -293,7 +293,7 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 
 	if result == model.RolloutSucceeded && row.State == model.RolloutRunning &&
 		row.Check != model.CheckPassed && row.Check != model.CheckSkipped {
-		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Waves.Verifies() {
+		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.VerifiesIn(row.EnvID) {
 			row.Check = model.CheckDue
 
 			// The soak period, a wait that belongs to the check, has not started yet.
@@ -305,7 +305,7 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 	// A failed host can succeed late, after its order expired. It was never checked, so it must stay failed if the rollout
 	// has a check.
 	if result == model.RolloutSucceeded && row.State == model.RolloutFailed {
-		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Waves.Verifies() {
+		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.VerifiesIn(row.EnvID) {
 			result = model.RolloutFailed
 			reason = "it has finished late, so it was not checked: retry it"
 			row.Check = model.CheckFailed

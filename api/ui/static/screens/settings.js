@@ -118,7 +118,7 @@ function editWaves(org, { name, path }) {
   openEdit({
     title: `Waves of ${name}`,
     path,
-    schema: formOf(wavesFields("Leave both fields empty for the default of the organization.")),
+    schema: formOf(wavesFields("Leave the fields empty for the default of the organization.")),
     pick: ({ waves = {} }) => waves,
     toRequest: (waves) => ({ body: { waves } }),
     command: command("env", "edit", name, { org }),

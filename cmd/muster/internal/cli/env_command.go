@@ -30,7 +30,7 @@ func envNoun() noun {
 			},
 		},
 		flags:    defaultWaveFlags,
-		complete: addDefaultWaves,
+		complete: addDefaultWaves("environments.show"),
 	}
 }
 
@@ -51,7 +51,7 @@ func envCommand() command {
 		plural:  "envs",
 		example: `  muster env create Staging
   muster env create Prod --promote-from Staging
-  muster env edit Prod --batch 10% --max-failures 2`,
+  muster env edit Prod --batch 10% --max-failures 2 --soak 10m`,
 		sub: []command{
 			envs.list(),
 			show,
@@ -80,26 +80,68 @@ Only administrators can change gates, and weakening a gate requires approval.`,
 func defaultWaveFlags(f *pflag.FlagSet) {
 	f.String("batch", "", "default `SIZE` of the waves in which its hosts change, such as 5, 10% or all")
 	f.Int("max-failures", 1, "default `NUMBER` of failed hosts that stops a rollout; requires --batch")
-	annotate(f, flagOfBody, "", "batch", "max-failures")
+	f.String("soak", "", "default `DURATION` to watch each host after a change, such as 10m; \"\" turns that off")
+	annotate(f, flagOfBody, "", "batch", "max-failures", "soak")
+	mayBeEmpty(f, "soak")
 }
 
 func defaultWaveColumns() []output.Column {
-	return output.Columns("BATCH", "waves.batch", "MAX FAILURES", "waves.maxFailures")
+	return output.Columns("BATCH", "waves.batch", "MAX FAILURES", "waves.maxFailures", "SOAK", "waves.soak")
 }
 
-// addDefaultWaves copies the flags of defaultWaveFlags into a document.
-func addDefaultWaves(s *session, doc map[string]any, _ string) error {
-	switch batch := s.text("batch"); {
-	case batch == model.BatchAll:
-		doc["waves"] = model.Waves{}
-	case batch != "":
-		failures, _ := s.cmd.Flags().GetInt("max-failures") // the flag is there
-		doc["waves"] = model.Waves{Batch: batch, MaxFailures: failures}
-	case s.cmd.Flags().Changed("max-failures"):
-		return usagef("--max-failures needs the size of a wave: pass --batch too")
+// addDefaultWaves returns a function that copies the flags of defaultWaveFlags into a document. The API replaces waves
+// as a whole, so an edit first reads them from showRoute.
+func addDefaultWaves(showRoute string) func(s *session, doc map[string]any, verb string) error {
+	return func(s *session, doc map[string]any, verb string) error {
+		if !slices.ContainsFunc([]string{"batch", "max-failures", "soak"}, s.cmd.Flags().Changed) {
+			return nil
+		}
+
+		current, err := model.Decode[wavesDocument](model.ToJSON(doc))
+		if verb == "update" && doc["waves"] == nil {
+			current, err = readWaves(s, showRoute)
+		}
+
+		if err != nil {
+			return err
+		}
+
+		doc["waves"], err = changedWaves(s, current.Waves)
+		return err
+	}
+}
+
+// wavesDocument is a part of an organization or an environment.
+type wavesDocument struct {
+	Waves model.Waves `json:"waves"`
+}
+
+func readWaves(s *session, showRoute string) (wavesDocument, error) {
+	op, err := s.operation(showRoute, s.args)
+	if err != nil {
+		return wavesDocument{}, err
 	}
 
-	return nil
+	return receive[wavesDocument](s, op)
+}
+
+// changedWaves returns waves with the values of the flags of defaultWaveFlags.
+func changedWaves(s *session, waves model.Waves) (model.Waves, error) {
+	switch batch := s.text("batch"); {
+	case batch == model.BatchAll:
+		waves = model.Waves{Soak: waves.Soak}
+	case batch != "":
+		waves.Batch = batch
+		waves.MaxFailures, _ = s.cmd.Flags().GetInt("max-failures") // the flag is there
+	case s.cmd.Flags().Changed("max-failures"):
+		return waves, usagef("--max-failures needs the size of a wave: pass --batch too")
+	}
+
+	if s.cmd.Flags().Changed("soak") {
+		waves.Soak = s.text("soak")
+	}
+
+	return waves, nil
 }
 
 // environmentGates prints an environment's gates. If flags specify new values, it stores them first.

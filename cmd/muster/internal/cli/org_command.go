@@ -26,7 +26,7 @@ func orgNoun() noun {
 			},
 		},
 		flags:    defaultWaveFlags,
-		complete: addDefaultWaves,
+		complete: addDefaultWaves("organizations.show"),
 	}
 }
 

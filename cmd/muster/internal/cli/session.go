@@ -39,6 +39,9 @@ type session struct {
 	expected  model.OutcomeScope  // what the wait judges besides these changes
 	paused    []map[string]string // path parameters of the hosts whose agents must confirm a pause
 
+	restartTimeout func() // makes the default timeout of the current wait start again
+	hasSeenSoak    bool   // the command has waited for the soak of a host
+
 	destroyed []model.SiteMachine // the site's machines that are being destroyed
 
 	application *appyaml.Application // the application that the command has read from text, or nil

@@ -24,7 +24,7 @@ const defaultTimeout = 10 * time.Minute
 const soakTimeout = 7 * 24 * time.Hour
 
 // errTimeout is the cause of a context that --timeout has ended.
-var errTimeout = errors.New("the time is over")
+var errTimeout = errors.New("not done")
 
 // waitShownBy calls until with a context that expires after the duration in --timeout. progress is the command that
 // shows how far the work is, which the error suggests after a timeout or an interrupt.
@@ -47,15 +47,24 @@ func (s *session) waitUntil(until func(ctx context.Context) error, continuation 
 		timeout = soakTimeout
 	}
 
-	ctx, cancel := context.WithTimeoutCause(s.ctx, timeout, errTimeout)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(s.ctx)
+	defer cancel(nil)
+
+	timer := time.AfterFunc(timeout, func() { cancel(errTimeout) })
+	defer timer.Stop()
+
+	s.restartTimeout = func() {
+		if !s.cmd.Flags().Changed("timeout") {
+			timer.Reset(timeout)
+		}
+	}
 
 	err = until(ctx)
 	switch {
 	case err != nil && s.ctx.Err() != nil:
 		return unfinishedf("interrupted while waiting; %s", continuation())
 	case errors.Is(err, errTimeout):
-		return unfinishedf("not done after %s (see --timeout); %s", timeout, continuation())
+		return unfinishedf("%w after %s (see --timeout); %s", errTimeout, timeout, continuation())
 	}
 
 	return err
@@ -167,6 +176,12 @@ func (s *session) waitForOutcome(ctx context.Context, r *report) error {
 		s.leaveDeadNode(err)
 		if err != nil {
 			return false, err
+		}
+
+		// The soak of an environment has no flag from which the command could know how long to wait.
+		if outcome.Soaking {
+			s.hasSeenSoak = true
+			s.restartTimeout()
 		}
 
 		r.update(outcome)
