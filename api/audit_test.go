@@ -120,8 +120,8 @@ func (a *auditWatch) wrap(t testing.TB, db interface{ Local() *state.View }, h h
 		var recs []model.AuditRecord
 		if v := db.Local(); v.Index() != before { // searching the logs is slow
 			recs = recordsOf(t, v, id)
-		} else if route.Name == "sites.apply" {
-			return // an apply with nothing to do writes nothing
+		} else if route.Name == "sites.apply" || route.Name == "sites.report" {
+			return // an apply with nothing to do writes nothing, and neither does a repeated report
 		}
 
 		a.check(t, recs, route, user, seen, r)

@@ -23,6 +23,7 @@ import (
 var tried = map[string]string{
 	"sites.apply":      `{"site": "shop", "objects": [{"type": "organization"}, {"type": "environment", "name": "OfSite"}]}`,
 	"sites.compare":    `{"site": "shop", "objects": [{"type": "organization"}]}`,
+	"sites.report":     `{"site": "shop", "state": "refused"}`,
 	"shares.add":       `{"setting": "settings/port", "with": "Dev/web1"}`,
 	"shares.remove":    `{"setting": "settings/port", "with": "Dev"}`,
 	"discovery.update": `{"autoAccept": ["10.1.0.0/16"]}`,

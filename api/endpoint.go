@@ -42,6 +42,7 @@ type endpoint struct {
 	restores      bool // writes back earlier rows of any kind, so it is an edit of the desired state
 	overQuota     bool // works even if a quota is used up, because it stops work
 	decides       bool // approves, rejects or withdraws a stored request, so it cannot be scheduled itself
+	repeats       bool // timers call it, so a request that writes nothing is not audited
 	dryRunField   bool // the body can also ask for a dry run
 	clusterLog    bool // audited in the cluster's log, because it deletes the organization's log
 
@@ -205,7 +206,7 @@ func endpoints() map[string]endpoint {
 		loginPolicyEndpoints(),
 		tenantEndpoints(),
 		rolloutEndpoints(), storedRequestEndpoints(), actionEndpoints(), siteEndpoints(), libraryEndpoints(),
-		revisionEndpoints(), promotionEndpoints(),
+		revisionEndpoints(), promotionEndpoints(), siteProblemEndpoints(),
 		documentEndpoints(), inventoryRunEndpoints(), designEndpoints(),
 		hostEndpoints(), contextEndpoints(), machineEndpoints(), changeEndpoints(), complianceEndpoints(),
 		applicationEndpoints(), fileEndpoints(), treeEndpoints(), parameterEndpoints(), userEndpoints(), enrollEndpoints(),

@@ -50,6 +50,7 @@ func documentedWrites() map[string]string {
 			discovery.* hosts.retire hosts.observe hosts.manage`,
 		"shell":        "hosts.run host.ssh.request",
 		"secrets":      "shares.*",
+		"edit deploy":  "sites.report",
 		"edit secrets": "environments.clone hosts.clone platforms.clone distributions.clone",
 		"admin": `organizations.* access.set environments.isolate environments.unisolate members.*
 			groups.update *.groups.update applicationkeys.* invitations.*

@@ -201,6 +201,10 @@ func finishSite(
 		}
 	}
 
+	if c.gates.stored != nil {
+		siterecord.Unblock(tx, at.org.ID, doc)
+	}
+
 	// The review of a stored request has no differences, because they show what its author may see.
 	if c.isDryRun {
 		result := compared.Result(tx.Untracked())

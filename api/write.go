@@ -250,7 +250,7 @@ func writeOnce(c *call, tx *state.Tx, write writeFunc) (reply, error) {
 	}
 
 	// CI may apply a site every few minutes, so an apply with nothing to do leaves no trace.
-	if c.site != "" && tx.Size() == 0 {
+	if (c.site != "" || c.endpoint.repeats) && tx.Size() == 0 {
 		return response, nil
 	}
 

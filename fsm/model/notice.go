@@ -42,7 +42,7 @@ func NoticeEvents() []NoticeEvent {
 	return []NoticeEvent{
 		{"offline", NoticeOffline, "a host has been silent for 5 minutes, or is back", "agent"},
 		{"drift", NoticeDrift, "a resource has drifted", ""},
-		{"failed", NoticeError, "a change, rollout, workflow or machine operation has failed", ""},
+		{"failed", NoticeError, "a change, rollout, workflow or machine operation has failed, or a site is not applied", ""},
 		{"repaired", NoticeCompliant, "a resource that had drifted is in sync again", ""},
 		{"approval", NoticeGate, "a request needs approval, or an emergency has bypassed a gate", "failed"},
 		{"provisioned", NoticeProvisioned, "a new machine is ready", ""},

@@ -214,7 +214,7 @@ type SiteRow struct {
 func (*SiteRow) Table() string { return "sitefolder" }
 
 // Key returns the organization's id and the name.
-func (s *SiteRow) Key() string { return s.OrgID + "/" + s.Name }
+func (s *SiteRow) Key() string { return SiteKey(s.OrgID, s.Name) }
 
 // Ranges returns the sites of the organization.
 func (s *SiteRow) Ranges() []string { return []string{ObjectsOf(s.OrgID)} }

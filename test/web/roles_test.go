@@ -72,3 +72,14 @@ func TestEditOfWhatASiteOwnsIsMarked(t *testing.T) {
 	p.Click("web")
 	p.Wait(`document.querySelector(".plan .differs")?.innerText.includes("shop")`)
 }
+
+func TestOverviewShowsASiteThatIsNotApplied(t *testing.T) {
+	t.Parallel()
+	s := lab.Organization(t, "Refused")
+	s.Do("POST", "{O}/_apply", `{"site": "shop", "objects": [{"type": "organization"},
+		{"type": "environment", "name": "Live"},
+		{"type": "host", "name": "Live/a"}, {"type": "host", "name": "Live/b"}]}`)
+	s.Do("POST", "{O}/site-problems/_report", `{"state": "refused", "reason": "the site has no muster.yaml"}`)
+	p := s.Open("{O}")
+	p.See("Sites that are not applied", "shop", "the site has no muster.yaml")
+}

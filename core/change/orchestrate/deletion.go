@@ -113,7 +113,7 @@ func dependentsByTable() map[string][]dependents {
 	add(true, org, &model.DeferredCounter{}, &model.QuotaRow{}, &model.MailRow{}, &model.OrgKey{})
 	add(true, org, &model.LoginPolicyRow{})
 	add(true, host, &model.HostStateRow{}, &model.MembershipRow{}, &model.PositionRow{})
-	add(false, org, &model.HostCountsRow{}, &model.FormerAccessRow{})
+	add(false, org, &model.HostCountsRow{}, &model.FormerAccessRow{}, &model.SiteProblemRow{})
 	return below
 }
 

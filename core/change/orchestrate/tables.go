@@ -152,6 +152,9 @@ func tables() []state.TableDef {
 		internal(plaintext, state.TableOptions[model.RequestMark]{}),
 		internal(plaintext, state.TableOptions[model.DeferredCounter]{}),
 		internal(plaintext, state.TableOptions[model.SiteRow]{}),
+		internal(sealed, state.TableOptions[model.SiteProblemRow]{
+			Sealed: func(_ state.Reader, p *model.SiteProblemRow) string { return p.OrgID },
+		}),
 		internal(plaintext, state.TableOptions[model.BackupRow]{}),
 		internal(sealed, state.TableOptions[model.AuditExportRow]{}),
 		internal(plaintext, state.TableOptions[model.AuditCursorRow]{}),

@@ -31,6 +31,7 @@ import { UpdateCounts } from "../parts/updates.js";
 
 const maxCauses = 8;
 const maxApprovals = 3;
+const sitePolling = { on: [], every: 30000 }; // the result of an apply causes no event
 const exceptions = ["drifted", "failed", "updating", "offline", "not-applied", "no-agent", "not-provisioned"];
 
 const link = (href, text) => html`<a class="link" href=${href}>${text}</a>`;
@@ -140,13 +141,33 @@ const approvalRow = (org, request) => ({
   review: orgURL(org, "approvals", request.id),
 });
 
-function Attention({ org, states }) {
+/** SiteProblems lists the sites whose latest apply was refused, has failed or is blocked. */
+function SiteProblems({ problems }) {
+  if (problems.length === 0) return null;
+  const entry = ({ site, state, reason, commit, part, actor, since }) => html`
+    <div key=${site} class="padded">
+      <div class="row">
+        <${Status} kind=${state === "blocked" ? "drift" : hostStates.failed.kind}>${sentence(state)}<//>
+        <b>${site}</b>
+        <span class="muted truncate grow">
+          ${[`by ${actor}`, commit && `commit ${commit.slice(0, 7)}`, part && `with ${part}`].filter(Boolean).join(", ")}
+        </span>
+        <span class="muted"><${Time} value=${since} form="age" /></span>
+      </div>
+      ${reason && html`<p class="muted">${reason}</p>`}
+    </div>
+  `;
+  return html`<${Card} title="Sites that are not applied">${problems.map(entry)}<//>`;
+}
+
+function Attention({ org, states, hasSiteProblems }) {
   const { causes = [], total, waiting = 0 } = useCauses(org);
   const approvals = useWaitingApprovals(org);
   const rows = [
     ...approvals.slice(0, maxApprovals).map((request) => approvalRow(org, request)),
     ...causes.slice(0, maxCauses),
   ];
+  const idle = hasSiteProblems ? "Nothing else needs attention." : "Nothing needs attention.";
   const needy = ["failed", "drifted", "offline", "not-applied"];
   const hosts = needy.reduce((sum, state) => sum + (states[state] ?? 0), waiting);
   const note = [
@@ -197,7 +218,7 @@ function Attention({ org, states }) {
           <a class="more" href=${hostsURL(org, `state:${needy} or agent:offline`)}>View all ${count(hosts, "host")}</a>
         `
       }
-      ${total === 0 && rows.length === 0 && html`<p class="padded muted">Nothing needs attention.</p>`}
+      ${total === 0 && rows.length === 0 && html`<p class="padded muted">${idle}</p>`}
     <//>
   `;
 }
@@ -283,6 +304,7 @@ function WaitingRevisions({ org }) {
  */
 export default function Overview({ org }) {
   const fleet = useFleet(org);
+  const problems = useData(may("view", org) && orgPath(org, "site-problems", ""), sitePolling).data?.items ?? [];
   const guided = fleet.total === 0 || (fleet.total === 1 && preferences.value.guide === org);
   if (guided && may("edit", org)) return html`<${Screen} file="guide" props=${{ org }} />`;
   return html`
@@ -291,7 +313,8 @@ export default function Overview({ org }) {
       <${Summary} org=${org} fleet=${fleet} />
       <div class="cols aside">
         <div class="stack">
-          <${Attention} org=${org} states=${fleet.states} />
+          <${SiteProblems} problems=${problems} />
+          <${Attention} org=${org} states=${fleet.states} hasSiteProblems=${problems.length > 0} />
           <${Environments} org=${org} environments=${fleet.environments} />
         </div>
         <div class="stack">

@@ -21,6 +21,7 @@ func applyCommand() command {
 		use:    "apply [DIR]",
 		short:  "Apply a site, and roll the changes out to hosts",
 		run:    applyDirectory,
+		finish: reportApply,
 		waits:  waitsForAll,
 		writes: true,
 		asks:   true,

@@ -50,13 +50,18 @@ func (sh *shell) expect(line string, status int, says string) {
 	}
 }
 
-// refuses checks that apply fails with and without --dry-run, and writes nothing.
+// refuses checks that apply fails with and without --dry-run, and writes nothing but its report.
 func (e exported) refuses(flags string, status int, says string) {
 	e.t.Helper()
-	before := e.db.Local().Index()
+	index := e.db.Local().Index()
 	e.expect("apply "+e.folder+flags+" --dry-run", status, says)
+	if e.db.Local().Index() != index {
+		e.t.Errorf("the dry run of apply%s has written something", flags)
+	}
+
+	before := e.rowsWithoutReports()
 	e.expect("apply "+e.folder+flags+" --detach", status, says)
-	if e.db.Local().Index() != before {
+	if e.rowsWithoutReports() != before {
 		e.t.Errorf("apply%s was refused after a write", flags)
 	}
 }

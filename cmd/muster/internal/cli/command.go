@@ -36,7 +36,8 @@ type command struct {
 	send    func(s *session, op client.Op) error // calls the route, if printing the response is not enough
 	verb    string                               // what the confirmation says was done, if that is not the command's name
 
-	run     func(s *session) error // instead of calling the route
+	run     func(s *session) error      // instead of calling the route
+	finish  func(s *session, err error) // receives the result of the work and the wait; may be nil
 	access  access
 	waits   waiting
 	asks    bool          // show the plan and ask first, as every command named delete does
@@ -237,7 +238,12 @@ func (c command) execute(s *session) error {
 
 	// Each of these handles one kind of error and passes the others on: an unknown host gets a suggestion, and a plan or a
 	// stored request is printed.
-	return s.reportStored(s.printPlan(s.suggestHost(err)))
+	err = s.reportStored(s.printPlan(s.suggestHost(err)))
+	if c.finish != nil {
+		c.finish(s, err)
+	}
+
+	return err
 }
 
 // isWaiting reports whether the command waits for the work that it starts or shows.

@@ -34,17 +34,24 @@ func siteFlags(f *pflag.FlagSet) {
 	f.IntSlice("override", nil, "allow the site to bring back this canceled or reverted `REVISION`; may be repeated")
 }
 
-// siteDirectory returns the directory of the site in the argument, or else the current directory.
-func (s *session) siteDirectory() (string, error) {
+// siteArgument returns the directory in the argument, or else the current directory.
+func (s *session) siteArgument() string {
 	dir := cmp.Or(strings.Join(s.args, ""), ".")
 	if filepath.Base(dir) == sitedir.SiteFile {
 		dir = filepath.Dir(dir)
 	}
 
+	return dir
+}
+
+// siteDirectory is like siteArgument, but returns an error if the directory is not a site.
+func (s *session) siteDirectory() (string, error) {
+	dir := s.siteArgument()
 	if sitedir.IsSite(dir) {
 		return dir, nil
 	}
 
+	s.siteMistake = "the site has no " + sitedir.SiteFile
 	if _, err := os.Stat(filepath.Join(dir, "definition.json")); err == nil {
 		return "", usagef("%s has ComodIT's layout, and is not a site: import it with ComodIT's client, and then "+
 			"create a site with muster export", dir)

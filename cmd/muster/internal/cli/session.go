@@ -44,6 +44,8 @@ type session struct {
 
 	destroyed []model.SiteMachine // the site's machines that are being destroyed
 
+	siteMistake string // why the command's site cannot be read, in words that have no secrets, or ""
+
 	application *appyaml.Application // the application that the command has read from text, or nil
 
 	// These have decrypted the files of the site that the command has read, or are nil.

@@ -18,8 +18,11 @@ const statusHelp = `Show hosts by status, why hosts have failed or are waiting, 
 for approval, revisions that wait for promotion, agents that are older than the server, and cluster problems, each with
 the command to run next. Only cluster administrators see cluster problems, such as nodes with different versions.
 
-A selector limits the hosts that are counted, and --env also limits the other sections. With --by, or with -o csv or
--o name, the command only counts hosts.`
+A site is listed if its latest apply was refused, has failed or is blocked. Problems don't affect the exit status, so
+use -o json in scripts.
+
+A selector limits the hosts that are counted, and --env also limits rollouts, approvals and promotions. With --by, or
+with -o csv or -o name, the command only counts hosts.`
 
 func statusCommand() command {
 	return command{

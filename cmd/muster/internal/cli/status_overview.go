@@ -16,6 +16,7 @@ import (
 type statusOverview struct {
 	Hosts           []*model.HostCount    `json:"hosts"`  // by status, the most urgent first
 	Causes          []model.OutcomeReason `json:"causes"` // why hosts have failed or are blocked
+	Sites           []model.SiteProblem   `json:"sites"`  // whose latest apply has not succeeded
 	Rollouts        []model.Rollout       `json:"rollouts"`
 	Approvals       []model.StoredRequest `json:"approvals"`
 	Promotions      []model.Track         `json:"promotions"`
@@ -82,6 +83,10 @@ func readOverview(s *session) (*statusOverview, error) {
 		return reason.State == model.OutcomeRunning
 	})
 
+	if o.Sites, err = emptyIfForbidden(s.cl.ListSiteProblems(s.ctx, org)); err != nil {
+		return nil, err
+	}
+
 	env := s.text("env")
 	open := []client.Option{client.WithState("open"), client.WithLimit(recentRollouts)}
 	if env != "" {
@@ -144,11 +149,12 @@ type statusEntry struct {
 func (o *statusOverview) text() string {
 	var b strings.Builder
 	o.writeSection(&b, "Hosts", o.hostEntries(), "")
+	o.writeSection(&b, "Sites that are not applied", entriesOf(o.Sites, siteEntry), "status -o json")
 	o.writeSection(&b, "Needs attention", entriesOf(o.Causes, causeEntry), "status --by reason")
 	o.writeSection(&b, "Open rollouts", entriesOf(o.Rollouts, rolloutEntry), "rollout list --state open")
 	o.writeSection(&b, "Waiting for approval", entriesOf(o.Approvals, approvalEntry), "approval list --state waiting")
 	o.writeSection(&b, "Waiting for promotion", entriesOf(o.Promotions, promotionEntry), "promote")
-	if len(o.Causes)+len(o.Rollouts)+len(o.Approvals)+len(o.Promotions) == 0 {
+	if len(o.Sites)+len(o.Causes)+len(o.Rollouts)+len(o.Approvals)+len(o.Promotions) == 0 {
 		b.WriteString("No rollout is in progress, and nothing is waiting for approval or promotion.\n\n")
 	}
 
@@ -247,6 +253,23 @@ func (o *statusOverview) agentEntry(group *model.HostCount) statusEntry {
 	entry := groupEntry(group)
 	entry.next = "agent upgrade -l " + model.ShellWord(bothSelectors(o.selector, group.Selector))
 	return entry
+}
+
+func siteEntry(problem model.SiteProblem) statusEntry {
+	details := "since " + problem.Since + ", by " + problem.Actor
+	if problem.Commit != "" {
+		details += fmt.Sprintf(", commit %.7s", problem.Commit)
+	}
+
+	if problem.Part != "" {
+		details += ", with " + problem.Part
+	}
+
+	if problem.Reason != "" {
+		details += ": " + problem.Reason
+	}
+
+	return statusEntry{subject: problem.Site, state: string(problem.State), details: details}
 }
 
 func causeEntry(reason model.OutcomeReason) statusEntry {

@@ -112,6 +112,10 @@ func (s *session) readSite(dir string, secrets secretMode) (*sitedir.Site, error
 	}
 
 	tree, err := sitedir.ReadSite(dir, how)
+	if err != nil {
+		s.siteMistake = mistakeReason(dir, err)
+	}
+
 	if all, ok := errors.AsType[*model.Error](err); ok && len(all.Messages) > 1 {
 		return nil, listMistakes(s, all.Messages)
 	}
