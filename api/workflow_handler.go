@@ -12,7 +12,6 @@ import (
 	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/selector"
 )
 
 // workflowEndpoints returns the endpoints that define and run workflows.
@@ -124,11 +123,11 @@ func updateWorkflow(c *call, tx *state.Tx, at scope, id string) (*model.Workflow
 // are not evaluated, because the same request may create the roles and environments that they name.
 func checkSelectors(c *call, tx *state.Tx, at scope, old, doc model.Workflow) error {
 	if c.partOfSite {
-		return checkNoBareWords(doc)
+		return workflow.CheckNoBareWords(doc)
 	}
 
-	known := selectorsOf(old)
-	for _, text := range selectorsOf(doc) {
+	known := workflow.SelectorsOf(old)
+	for _, text := range workflow.SelectorsOf(doc) {
 		if text == "" || slices.Contains(known, text) {
 			continue
 		}
@@ -142,30 +141,6 @@ func checkSelectors(c *call, tx *state.Tx, at scope, old, doc model.Workflow) er
 	}
 
 	return nil
-}
-
-// checkNoBareWords returns an Invalid error if one of a workflow's selectors has a word without a key or a wildcard.
-func checkNoBareWords(doc model.Workflow) error {
-	for _, text := range selectorsOf(doc) {
-		node, _ := selector.Parse(text) // checkDefinition reports invalid selectors
-		for _, word := range selector.ValuesOf(node, "") {
-			if !word.Pattern {
-				return model.Errorf(model.Invalid, "the selector has the bare word %.80q, which matches parts of names: "+
-					"write a term like role:web or name:web*", word.Text)
-			}
-		}
-	}
-
-	return nil
-}
-
-func selectorsOf(doc model.Workflow) []string {
-	selectors := []string{doc.Hosts}
-	for _, stage := range doc.Stages {
-		selectors = append(selectors, stage.Hosts)
-	}
-
-	return selectors
 }
 
 // runWorkflow starts a run with the caller's permissions. The host in the path or the selector in the query replaces

@@ -56,6 +56,15 @@ type Host struct {
 	SiteMark
 }
 
+// Validate returns an Invalid error for the first invalid field, apart from the name and the settings.
+func (h *Host) Validate() error {
+	if err := h.Labels.Validate(); err != nil {
+		return err
+	}
+
+	return h.CheckDrift()
+}
+
 // HostRow is the row of a host.
 type HostRow struct {
 	Object

@@ -29,6 +29,29 @@ type Organization struct {
 	SiteMark
 }
 
+// Validate returns an Invalid error for the first invalid field, apart from the name and the settings.
+func (o *Organization) Validate() error {
+	if err := o.Waves.ValidateDefault(); err != nil {
+		return err
+	}
+
+	if err := CheckMaxKeyLifetime(o.MaxKeyLifetime); err != nil {
+		return err
+	}
+
+	return o.CheckDrift()
+}
+
+// CheckMaxKeyLifetime returns an Invalid error unless text is empty or a valid Organization.MaxKeyLifetime.
+func CheckMaxKeyLifetime(text string) error {
+	if text == "" {
+		return nil
+	}
+
+	_, err := ParseLifetime("maxKeyLifetime", text)
+	return err
+}
+
 // OrganizationRow is the row of an organization.
 type OrganizationRow struct {
 	ID          string    `json:"id"`
@@ -120,6 +143,19 @@ type Environment struct {
 	Isolated bool `json:"isolated,omitempty" readonly:"true"`
 	DriftRule
 	SiteMark
+}
+
+// Validate returns an Invalid error for the first invalid field, apart from the name and the settings.
+func (e *Environment) Validate() error {
+	if err := e.Waves.ValidateDefault(); err != nil {
+		return err
+	}
+
+	if err := e.Gates.Validate(); err != nil {
+		return err
+	}
+
+	return e.CheckDrift()
 }
 
 // EnvironmentRow is the row of an environment.

@@ -88,15 +88,19 @@ func (w Waves) Validate() error {
 func (w Waves) ValidateDefault() error {
 	if w.Canary != "" {
 		return InvalidAt("waves.canary",
-			"a canary cannot be the default, because no host is part of every change: specify it with each request")
+			"waves: a canary cannot be the default, because no host is part of every change: specify it with each request")
 	}
 
 	if w.Check != "" {
-		return InvalidAt("waves.check", "a check cannot be the default, because none fits every change: "+
+		return InvalidAt("waves.check", "waves: a check cannot be the default, because none fits every change: "+
 			"declare a health check in the application, or specify the check with each request")
 	}
 
-	return w.Validate()
+	if err := w.Validate(); err != nil {
+		return InvalidAt(FieldAtFault(err), "waves: %v", err)
+	}
+
+	return nil
 }
 
 // isValidCheck reports whether a health check command is a single non-blank line of at most maxCheck bytes.

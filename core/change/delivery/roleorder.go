@@ -17,26 +17,35 @@ func hasOrderedRoles(r state.Reader, orgID string) bool {
 // must assign something, because only then are their hosts known.
 func checkRoleOrder(r state.Reader, orgID string) error {
 	for _, role := range lookup.Roles(r, state.Keys[model.RoleRow](r, model.OrderedRolesOf(orgID))) {
-		if !role.Assigned {
-			return model.Errorf(model.Invalid, "the role %q assigns no applications or settings, so after would have no "+
-				"effect: assign some, or remove after", role.Name)
+		if err := CheckAfter(r, role); err != nil {
+			return err
 		}
+	}
 
-		for _, name := range role.After {
-			switch first, ok := roleNamed(r, orgID, name); {
-			case !ok:
-				return model.Errorf(model.Invalid, "the role %q comes after the role %q, which would not exist: "+
-					"create that role, or remove it from after", role.Name, name)
-			case !first.Assigned:
-				return model.Errorf(model.Invalid, "the role %q comes after the role %q, which would assign no applications "+
-					"or settings: assign some, or remove it from after", role.Name, name)
-			}
-		}
+	return nil
+}
 
-		if cycle := pathTo(r, role, role.Name, map[string]bool{}); cycle != nil {
-			return model.Errorf(model.Invalid, "the roles would wait for each other (%s): remove one of them from after",
-				strings.Join(cycle, " after "))
+// CheckAfter returns an Invalid error if a role can't follow the roles in its After, which must not be empty.
+func CheckAfter(r state.Reader, role *model.RoleRow) error {
+	if !role.Assigned {
+		return model.Errorf(model.Invalid, "the role %q assigns no applications or settings, so after would have no "+
+			"effect: assign some, or remove after", role.Name)
+	}
+
+	for _, name := range role.After {
+		switch first, ok := roleNamed(r, role.OrgID, name); {
+		case !ok:
+			return model.Errorf(model.Invalid, "the role %q comes after the role %q, which would not exist: "+
+				"create that role, or remove it from after", role.Name, name)
+		case !first.Assigned:
+			return model.Errorf(model.Invalid, "the role %q comes after the role %q, which would assign no applications "+
+				"or settings: assign some, or remove it from after", role.Name, name)
 		}
+	}
+
+	if cycle := pathTo(r, role, role.Name, map[string]bool{}); cycle != nil {
+		return model.Errorf(model.Invalid, "the roles would wait for each other (%s): remove one of them from after",
+			strings.Join(cycle, " after "))
 	}
 
 	return nil

@@ -118,22 +118,31 @@ func (w *write) followEnvironments(tx *state.Tx) error {
 func checkSources(tx *state.Tx, orgID string) error {
 	// The list is read untracked, so that unrelated environments cause no conflicts.
 	for _, env := range lookup.All[model.EnvironmentRow](tx.Untracked(), orgID) {
-		seen := []string{env.Name}
-		for at := env; at.PromoteFrom != ""; {
-			source, ok := state.Find[model.EnvironmentRow](tx, model.ObjectNamed(orgID, at.PromoteFrom))
-			if !ok {
-				return model.Errorf(model.Invalid, "environment %s is promoted from %.80q, which would not exist: "+
-					"set its promoteFrom to another environment, or remove it", at.Name, at.PromoteFrom)
-			}
-
-			if slices.Contains(seen, source.Name) {
-				return model.Errorf(model.Invalid, "environment %s would be promoted from itself: "+
-					"remove promoteFrom from the environment that receives changes first", source.Name)
-			}
-
-			seen = append(seen, source.Name)
-			at = source
+		if err := CheckPromoteFrom(tx, env); err != nil {
+			return err
 		}
+	}
+
+	return nil
+}
+
+// CheckPromoteFrom returns an Invalid error if the chain of an environment's sources is broken, or is a cycle.
+func CheckPromoteFrom(r state.Reader, env *model.EnvironmentRow) error {
+	seen := []string{env.Name}
+	for at := env; at.PromoteFrom != ""; {
+		source, ok := state.Find[model.EnvironmentRow](r, model.ObjectNamed(env.OrgID, at.PromoteFrom))
+		if !ok {
+			return model.Errorf(model.Invalid, "environment %s is promoted from %.80q, which would not exist: "+
+				"set its promoteFrom to another environment, or remove it", at.Name, at.PromoteFrom)
+		}
+
+		if slices.Contains(seen, source.Name) {
+			return model.Errorf(model.Invalid, "environment %s would be promoted from itself: "+
+				"remove promoteFrom from the environment that receives changes first", source.Name)
+		}
+
+		seen = append(seen, source.Name)
+		at = source
 	}
 
 	return nil

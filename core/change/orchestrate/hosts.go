@@ -30,11 +30,7 @@ func CreateHost(tx *state.Tx, orgID, envID string, doc model.Host) (*model.HostR
 		DriftRule:   doc.DriftRule,
 	}
 
-	if err := host.Labels.Validate(); err != nil {
-		return nil, err
-	}
-
-	if err := host.CheckDrift(); err != nil {
+	if err := doc.Validate(); err != nil {
 		return nil, err
 	}
 

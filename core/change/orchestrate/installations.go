@@ -36,7 +36,7 @@ func InstallApplication(
 			app.Name, host.Name, model.NoAgent)
 	}
 
-	if err := checkContext(app, doc); err != nil {
+	if err := CheckContext(app, doc); err != nil {
 		return nil, err
 	}
 
@@ -73,10 +73,10 @@ func InstallApplication(
 	return installed, BulkSettings(tx, lookup.OwnerOf(installed), doc.Settings, true, delivery.Trigger{Handlers: true})
 }
 
-// checkContext validates the document that installs an application on a host, which can override whether services are
+// CheckContext validates the document that installs an application on a host, which can override whether services are
 // enabled: each service must exist in the application and appear only once, and enabled must be a boolean, a string or
 // null. It can fail with an Invalid error.
-func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error {
+func CheckContext(app *model.ApplicationRow, doc model.ApplicationContext) error {
 	for i, override := range doc.Services {
 		if !app.Document.MayHaveService(override.Name) {
 			return model.Errorf(model.Invalid, "services names %q, which application %q does not have: correct the name",
@@ -135,7 +135,7 @@ func UpdateContext(
 			app.Name, doc.Application)
 	}
 
-	if err := checkContext(app, model.ApplicationContext{Enabled: doc.Enabled, Services: doc.Services}); err != nil {
+	if err := CheckContext(app, model.ApplicationContext{Enabled: doc.Enabled, Services: doc.Services}); err != nil {
 		return nil, err
 	}
 

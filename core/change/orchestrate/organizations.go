@@ -19,15 +19,7 @@ func CreateOrganization(
 		return nil, err
 	}
 
-	if err := doc.Waves.ValidateDefault(); err != nil {
-		return nil, err
-	}
-
-	if err := doc.CheckDrift(); err != nil {
-		return nil, err
-	}
-
-	if err := checkMaxKeyLifetime(doc.MaxKeyLifetime); err != nil {
+	if err := doc.Validate(); err != nil {
 		return nil, err
 	}
 
@@ -98,16 +90,7 @@ func mergeMaxKeyLifetime(old string, patch []byte) (string, error) {
 		return "", err
 	}
 
-	return doc.Lifetime, checkMaxKeyLifetime(doc.Lifetime)
-}
-
-func checkMaxKeyLifetime(text string) error {
-	if text == "" {
-		return nil
-	}
-
-	_, err := model.ParseLifetime("maxKeyLifetime", text)
-	return err
+	return doc.Lifetime, model.CheckMaxKeyLifetime(doc.Lifetime)
 }
 
 // checkOrganizationName checks the name of a new or renamed organization. It can fail with an Invalid error, or a
@@ -216,15 +199,7 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 		return nil, err
 	}
 
-	if err := doc.Waves.ValidateDefault(); err != nil {
-		return nil, err
-	}
-
-	if err := doc.Gates.Validate(); err != nil {
-		return nil, err
-	}
-
-	if err := doc.CheckDrift(); err != nil {
+	if err := doc.Validate(); err != nil {
 		return nil, err
 	}
 

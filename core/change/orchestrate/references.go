@@ -45,6 +45,22 @@ func (p *settingWriter) noteReferences(tx *state.Tx, row, old *model.SettingRow)
 		return nil
 	}
 
+	if err := p.checkMayRefer(row); err != nil {
+		return err
+	}
+
+	isNew := old == nil || len(old.References) == 0
+	if isNew && len(state.Keys[model.SettingRow](tx, model.ReferencesOf(row.Owner.OrgID))) >= maxReferringSettings {
+		return model.Errorf(model.Conflict, "this organization has %d settings with references, which is the maximum: "+
+			"set them on roles instead of single hosts", maxReferringSettings)
+	}
+
+	tx.Note(writtenReference(row.Key()))
+	return nil
+}
+
+// checkMayRefer returns an Invalid error if a setting can't contain references.
+func (p *settingWriter) checkMayRefer(row *model.SettingRow) error {
 	if row.Kind() != model.SettingSimple {
 		return model.Errorf(model.Invalid, "setting %q: the default of a link or a property cannot contain a reference",
 			row.Name)
@@ -55,13 +71,6 @@ func (p *settingWriter) noteReferences(tx *state.Tx, row, old *model.SettingRow)
 			"setting %q: platforms and distributions cannot read references: use a link instead", row.Name)
 	}
 
-	isNew := old == nil || len(old.References) == 0
-	if isNew && len(state.Keys[model.SettingRow](tx, model.ReferencesOf(row.Owner.OrgID))) >= maxReferringSettings {
-		return model.Errorf(model.Conflict, "this organization has %d settings with references, which is the maximum: "+
-			"set them on roles instead of single hosts", maxReferringSettings)
-	}
-
-	tx.Note(writtenReference(row.Key()))
 	return nil
 }
 

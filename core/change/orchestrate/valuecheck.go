@@ -44,6 +44,20 @@ func CheckSettingValue(r state.Reader, owner model.Owner, doc *model.Setting) er
 	return checker.checkValue(r, doc, false)
 }
 
+// CheckSettingPlace returns an error if a setting overrides a final one, or has a reference where none can be read.
+func CheckSettingPlace(r state.Reader, owner model.Owner, doc *model.Setting) error {
+	writer := newSettingWriter(r, owner)
+	if err := writer.checkNotFinalIn(r, owner.BaseKey(doc.Key)); err != nil {
+		return err
+	}
+
+	if keys, err := model.ReferencedKeys(doc.Value); err != nil || len(keys) == 0 {
+		return err
+	}
+
+	return writer.checkMayRefer(&model.SettingRow{Name: doc.Key, Link: doc.Link, Property: doc.Property})
+}
+
 // checkValue validates a setting's value against its own schema, and against the parameters with the same key. If
 // skipValue is set, it checks only that the schema is valid: see fillValue. Errors never contain the value. It can fail
 // with an Invalid error.

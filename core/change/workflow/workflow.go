@@ -22,15 +22,19 @@ func New(orgID string, kind model.WorkflowKind) *model.WorkflowRow {
 
 // Create creates a workflow. It can return an Invalid or Forbidden error, or a Conflict error if the name is taken.
 func Create(tx *state.Tx, orgID string, doc model.Workflow, by Caller) (*model.WorkflowRow, error) {
-	kind := model.WithSteps
+	return Replace(tx, New(orgID, KindOf(doc)), doc, by)
+}
+
+// KindOf returns the kind of a new workflow.
+func KindOf(doc model.Workflow) model.WorkflowKind {
 	switch {
 	case doc.Action != nil:
-		kind = model.WithAction
+		return model.WithAction
 	case len(doc.Stages) > 0:
-		kind = model.WithStages
+		return model.WithStages
 	}
 
-	return Replace(tx, New(orgID, kind), doc, by)
+	return model.WithSteps
 }
 
 // Replace stores a document as the new version of a workflow. It keeps what the document doesn't show, and writes

@@ -45,6 +45,10 @@ func Check(ctx context.Context, dir string) (Report, error) {
 	c.checkAsServer()
 	c.checkSamples()
 	c.checkSecrets()
+	if err == nil { // an invalid object would make the objects that name it look wrong too
+		c.checkObjects(tree.Declarations)
+	}
+
 	if err == nil { // a broken application may not have read its files
 		for _, text := range tree.IgnoredFiles() {
 			c.warnings = append(c.warnings, yamldoc.Message{Text: text})

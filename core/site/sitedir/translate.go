@@ -550,21 +550,12 @@ func validateObject(o *site.Object, how SiteOptions) error {
 		errs = append(errs, appformat.Translate(app))
 	}
 
-	// The organization, which has no owner, is exempt from Validate.
-	if v, ok := doc.(interface{ Validate() error }); ok && o.Owner != nil {
+	if v, ok := doc.(interface{ Validate() error }); ok {
 		errs = append(errs, v.Validate())
 	}
 
 	if v, ok := doc.(interface{ CheckDrift() error }); ok {
 		errs = append(errs, v.CheckDrift())
-	}
-
-	if env, ok := doc.(*model.Environment); ok {
-		errs = append(errs, env.Gates.Validate())
-	}
-
-	if err := validateWaves(o); err != nil {
-		errs = append(errs, model.InvalidAt(model.FieldAtFault(err), "waves: %v", err))
 	}
 
 	if err := cmp.Or(errs...); err != nil || !isApp || how.CheckTemplates == nil {
@@ -579,15 +570,6 @@ func validateObject(o *site.Object, how SiteOptions) error {
 	}
 
 	return how.CheckTemplates(app, contents)
-}
-
-func validateWaves(o *site.Object) error {
-	waves, err := model.Decode[model.Waves](model.ToJSON(o.Doc.Get("waves")))
-	if err != nil {
-		return err
-	}
-
-	return waves.Validate()
 }
 
 // validateSetting validates the document of a setting. It accepts a document that has only a key, because the missing
