@@ -19,15 +19,7 @@ func CreateOrganization(
 		return nil, err
 	}
 
-	if err := checkDefaultWaves(doc.Waves); err != nil {
-		return nil, err
-	}
-
-	if err := doc.CheckDrift(); err != nil {
-		return nil, err
-	}
-
-	if err := checkMaxKeyLifetime(doc.MaxKeyLifetime); err != nil {
+	if err := doc.Validate(); err != nil {
 		return nil, err
 	}
 
@@ -98,16 +90,7 @@ func mergeMaxKeyLifetime(old string, patch []byte) (string, error) {
 		return "", err
 	}
 
-	return doc.Lifetime, checkMaxKeyLifetime(doc.Lifetime)
-}
-
-func checkMaxKeyLifetime(text string) error {
-	if text == "" {
-		return nil
-	}
-
-	_, err := model.ParseLifetime("maxKeyLifetime", text)
-	return err
+	return doc.Lifetime, model.CheckMaxKeyLifetime(doc.Lifetime)
 }
 
 // checkOrganizationName checks the name of a new or renamed organization. It can fail with an Invalid error, or a
@@ -151,7 +134,7 @@ func UpdateOrganization(tx *state.Tx, orgID string, patch []byte) (*model.Organi
 			return nil, err
 		}
 
-		if err := checkDefaultWaves(doc.Waves); err != nil {
+		if err := doc.Waves.ValidateDefault(); err != nil {
 			return nil, err
 		}
 
@@ -216,15 +199,7 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 		return nil, err
 	}
 
-	if err := checkDefaultWaves(doc.Waves); err != nil {
-		return nil, err
-	}
-
-	if err := doc.Gates.Validate(); err != nil {
-		return nil, err
-	}
-
-	if err := doc.CheckDrift(); err != nil {
+	if err := doc.Validate(); err != nil {
 		return nil, err
 	}
 
@@ -303,7 +278,7 @@ func patchEnvironmentFields(env *model.EnvironmentRow, patch []byte) error {
 		return err
 	}
 
-	if err := checkDefaultWaves(doc.Waves); err != nil {
+	if err := doc.Waves.ValidateDefault(); err != nil {
 		return err
 	}
 
@@ -394,21 +369,6 @@ func mergeGates(old model.Gates, patch []byte) (model.Gates, error) {
 	}
 
 	return doc.Gates, doc.Gates.Validate()
-}
-
-// checkDefaultWaves returns Invalid if the waves cannot be the default of an organization or environment.
-func checkDefaultWaves(w model.Waves) error {
-	if w.Canary != "" {
-		return model.Errorf(model.Invalid,
-			"waves: a canary cannot be the default, because no host is part of every change: specify it with each request")
-	}
-
-	if w.Verifies() {
-		return model.Errorf(model.Invalid,
-			"waves: a check or a soak cannot be the default, because none fits every change: specify it with each request")
-	}
-
-	return w.Validate()
 }
 
 // renameSource updates the environments that are promoted from a renamed one.

@@ -155,6 +155,9 @@ func tables() []state.TableDef {
 		internal(sealed, onDisk(state.TableOptions[model.FormerSecretRow]{
 			Sealed: func(_ state.Reader, f *model.FormerSecretRow) string { return f.Setting.Owner.OrgID },
 		})),
+		internal(sealed, state.TableOptions[model.SiteProblemRow]{
+			Sealed: func(_ state.Reader, p *model.SiteProblemRow) string { return p.OrgID },
+		}),
 		internal(plaintext, state.TableOptions[model.BackupRow]{}),
 		internal(sealed, state.TableOptions[model.AuditExportRow]{}),
 		internal(plaintext, state.TableOptions[model.AuditCursorRow]{}),

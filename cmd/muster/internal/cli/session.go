@@ -39,7 +39,12 @@ type session struct {
 	expected  model.OutcomeScope  // what the wait judges besides these changes
 	paused    []map[string]string // path parameters of the hosts whose agents must confirm a pause
 
+	restartTimeout func() // makes the default timeout of the current wait start again
+	hasSeenSoak    bool   // the command has waited for the soak of a host
+
 	destroyed []model.SiteMachine // the site's machines that are being destroyed
+
+	siteMistake string // why the command's site cannot be read, in words that have no secrets, or ""
 
 	application *appyaml.Application // the application that the command has read from text, or nil
 
