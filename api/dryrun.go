@@ -117,6 +117,7 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 		plan.Machines = machines
 		plan.SiteWarnings = c.siteWarnings
 		plan.Site = c.selection.Site
+		plan.DeletedSecrets = c.selection.DeletedSecrets
 		plan.LeftAlone = c.selection.LeftAlone
 		plan.Offboarding = c.selection.Offboarding
 		c.repairs.AddToPlan(&plan)

@@ -118,15 +118,22 @@ func promote(c *call, tx *state.Tx, at scope) (_ any, err error) {
 		}
 	}
 
-	addOverriddenHosts(c, tx, at)
+	describePromotion(c, tx, at)
 	return change, startRepairs(c, tx, at, rollout.RepairRequest{EnvID: at.env.ID})
 }
 
-// addOverriddenHosts makes a promotion's plan list the hosts that keep a manual setting in place of a site's value.
-func addOverriddenHosts(c *call, tx *state.Tx, at scope) {
-	if c.isDryRun {
-		promoted := revision.Head(tx.Untracked(), revision.TrackOf(tx.Untracked(), at.env.ID))
-		c.selection.LeftAlone = siteOrganization(c, promoted, at, c.caller).OverriddenIn(at.env.ID)
+// describePromotion makes a promotion's plan list the secrets that it deletes, and the hosts that keep a manual setting
+// in place of a site's value.
+func describePromotion(c *call, tx *state.Tx, at scope) {
+	if !c.isDryRun {
+		return
+	}
+
+	promoted := revision.Head(tx.Untracked(), revision.TrackOf(tx.Untracked(), at.env.ID))
+	org := siteOrganization(c, promoted, at, c.caller)
+	c.selection.LeftAlone = org.OverriddenIn(at.env.ID)
+	for _, row := range state.Created[model.RevisionRow](tx) {
+		c.selection.DeletedSecrets = org.SecretsDeletedBy(row)
 	}
 }
 
@@ -135,7 +142,7 @@ func addOverriddenHosts(c *call, tx *state.Tx, at scope) {
 func repairEnvironment(c *call, tx *state.Tx, at scope, ifIdle error) (any, error) {
 	c.summary = "had nothing to promote to " + at.env.Name + ", and looked for repairs"
 	change := model.TrackChange{Title: "Nothing to promote to " + at.env.Name}
-	addOverriddenHosts(c, tx, at)
+	describePromotion(c, tx, at)
 	if err := startRepairs(c, tx, at, rollout.RepairRequest{EnvID: at.env.ID}); err != nil || len(c.repairs.Planned) > 0 {
 		return change, err
 	}

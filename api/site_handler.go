@@ -227,6 +227,7 @@ func finishSite(
 	if c.isDryRun {
 		result := compared.Result(tx.Untracked())
 		c.selection.Site = &result
+		c.selection.DeletedSecrets = compared.DeletedSecrets()
 		c.selection.LeftAlone = result.LeftAlone()
 	}
 

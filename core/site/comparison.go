@@ -89,6 +89,7 @@ func (org Organization) Compare(ctx context.Context, req model.SiteRequest) (*Co
 	}
 
 	c.planSecrets(local, base, server)
+	c.refuseLostSecrets(local)
 	if err := memory.spendOnDifferences(c.differences); err != nil {
 		return nil, err
 	}

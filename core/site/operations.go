@@ -312,6 +312,7 @@ func (c *Comparison) Run(tx *state.Tx, ops []Operation, write func(Operation) (a
 		}
 	}
 
-	c.noteDeletedSecrets(tx, before)
+	written := state.WrittenSince(tx, before, mayHoldSecrets)
+	c.secrets.deleted = append(c.secrets.deleted, c.deletedSecrets(before, tx.Untracked(), written)...)
 	return nil
 }

@@ -17,14 +17,18 @@ import (
 // OverriddenIn returns the hosts of an environment on which a setting that no site owns takes precedence over a site's
 // setting. org.State must be that environment's version of the desired state.
 func (org Organization) OverriddenIn(envID string) []model.PlanGroup {
-	// A promotion delivers the changes of all sites, so they count as one.
+	return org.asOneSite().overridden(org.State, lookup.SettingOwnerIDs(org.State, org.Row.ID), envID)
+}
+
+// asOneSite returns an empty comparison that owns what all sites own, because a promotion delivers all their changes.
+func (org Organization) asOneSite() *Comparison {
 	c := &Comparison{org: org}
 	for _, row := range state.List[model.SiteRow](org.State, model.ObjectsOf(org.Row.ID)) {
 		c.record.Objects = append(c.record.Objects, row.Objects...)
 	}
 
 	c.recorded = newSet(c.record.Objects)
-	return c.overridden(org.State, lookup.SettingOwnerIDs(org.State, org.Row.ID), envID)
+	return c
 }
 
 // overridden returns the hosts on which a setting that no site owns takes precedence over one of the site's settings

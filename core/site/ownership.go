@@ -84,7 +84,7 @@ func (c *Comparison) planOwnership(local, server *Tree) {
 	last := c.record.LastApply
 	isNewCommit := c.request.Commit != "" && !c.request.Dirty && (c.request.Commit != last.Commit || last.Dirty)
 	c.result.HasWrites = isNewCommit || len(c.differences)+len(c.next.Gained)+len(c.next.Lost) > 0 ||
-		!maps.EqualFunc(c.next.Fields, c.record.Fields, maps.Equal)
+		!maps.EqualFunc(c.next.Fields, c.record.Fields, maps.Equal) || (c.isAfterRestore() && len(c.request.Only) == 0)
 
 	// Forgetting is not worth a write. Objects that are hidden from the caller may still exist.
 	if c.org.Grants.Everywhere().Has(model.PermEdit) {

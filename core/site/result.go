@@ -167,20 +167,31 @@ func (d *Difference) undoneEdits(id string, edits map[string]*model.RevisionRow)
 	return undone
 }
 
-// noteDeletedSecrets notes the secret settings that a transaction has deleted since before, which may have gone with
-// their objects.
-func (c *Comparison) noteDeletedSecrets(tx *state.Tx, before state.Reader) {
+// DeletedSecrets returns the paths of the secret settings that Run has deleted, which may have gone with their objects.
+func (c *Comparison) DeletedSecrets() []string { return c.secrets.deleted }
+
+// SecretsDeletedBy is like Comparison.DeletedSecrets for the edits of a revision, such as a promotion.
+func (org Organization) SecretsDeletedBy(row *model.RevisionRow) []string {
+	diff := revision.PeekDiff(org.State, row)
+	before, after := diff.States(org.State)
+	names := slices.DeleteFunc(diff.Names(), func(name state.RowName) bool { return !mayHoldSecrets(name.Table) })
+	return org.asOneSite().deletedSecrets(before, after, names)
+}
+
+func mayHoldSecrets(table string) bool { return table == "setting" || table == "application" }
+
+// deletedSecrets returns the sorted paths of the secrets that are lost with the named rows between two states.
+func (c *Comparison) deletedSecrets(before, after state.Reader, names []state.RowName) (paths []string) {
 	var deleted []*model.SettingRow
 	moved := set{} // renaming an application moves settings to other keys
-	isWanted := func(table string) bool { return table == "setting" || table == "application" }
-	for _, name := range state.WrittenSince(tx, before, isWanted) {
-		row, exists := state.GetRow(tx.Untracked(), name.Table, name.Key)
+	for _, name := range names {
+		row, exists := state.GetRow(after, name.Table, name.Key)
 		old, wasSetting := state.Get[model.SettingRow](before, name.Key)
 		switch setting, isSetting := row.(*model.SettingRow); {
 		case !exists && wasSetting:
 			deleted = append(deleted, old)
 		case !exists:
-			deleted = append(deleted, settingsOfInstallations(tx.Untracked(), name.Key)...)
+			deleted = append(deleted, settingsOfInstallations(after, name.Key)...)
 		case isSetting && !wasSetting:
 			moved[setting.ID] = true
 		}
@@ -196,10 +207,11 @@ func (c *Comparison) noteDeletedSecrets(tx *state.Tx, before state.Reader) {
 			place.Path = "(hidden)"
 		}
 
-		c.result.DeletedSecrets = append(c.result.DeletedSecrets, place.Path)
+		paths = append(paths, place.Path)
 	}
 
-	slices.Sort(c.result.DeletedSecrets)
+	slices.Sort(paths)
+	return paths
 }
 
 // settingsOfInstallations returns the settings of a deleted application's installations. If a role has installed the

@@ -25,6 +25,8 @@ func (c *Comparison) planSecretRemovals(local, server *Tree) {
 	for _, o := range server.Objects {
 		deleted[o] = deleted[o] || deleted[o.Owner] // an owner precedes its children
 		switch {
+		case deleted[o] && o.Type.Name == "webhook":
+			c.keepSigningSecret(o)
 		case !o.Type.Settings:
 		case deleted[o]:
 			c.keepSecretsOfDeleted(o)
@@ -58,10 +60,17 @@ func (c *Comparison) changedSettings() map[unit]bool {
 // sealed text opens only for the ID that the object has now.
 func (c *Comparison) keepSecretsOfDeleted(o *Object) {
 	for _, row := range lookup.SettingRows(c.org.State, idIn(o.Doc)) {
-		if c.secrets.generated[row.ID] || row.AppID != "" || (row.Sealed != "" && c.owned[row.ID]) {
+		if c.secrets.generated[row.ID] || c.isUndeclared(row) || (row.Sealed != "" && c.owned[row.ID]) {
 			c.keepSecret(o, row)
 		}
 	}
+}
+
+// isUndeclared reports whether a secret goes and returns with its owner, although the site doesn't declare it. Muster
+// has generated it for an application on a host, or someone has set it on a role or a host group.
+func (c *Comparison) isUndeclared(row *model.SettingRow) bool {
+	isOfGroup := row.Owner.Level == model.LevelRole || row.Owner.Level == model.LevelHostgroup
+	return row.AppID != "" || (isOfGroup && !c.owned[row.ID])
 }
 
 // keepReplacedSecrets keeps the generated secrets of an object that the site deletes, or declares with another value.
@@ -102,6 +111,7 @@ func (c *Comparison) keepSecret(o *Object, row *model.SettingRow) {
 		Site:       c.request.Site,
 		OwnerPath:  cmp.Or(o.beforeRename, o).secretsPath(),
 		Setting:    *row,
+		Undeclared: c.isUndeclared(row),
 		SharedWith: sharedWith(c.org.State, row.Owner.ID, row.Name),
 	}
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/core/archive"
+	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
@@ -19,6 +20,7 @@ type secretPlan struct {
 	generated set                      // IDs of the settings that the site has last declared with generate
 	declared  []declaredSetting        // what it declares with generate now
 	removed   []*model.FormerSecretRow // the values to keep
+	deleted   []string                 // paths of all secrets that Run has deleted
 	placeIDs  map[string]string        // of the server's objects before the apply, by path; Only doesn't limit them
 	// restored has the values that return, by the paths of their owners and by their keys.
 	restored map[string]map[string]*model.FormerSecretRow
@@ -132,15 +134,14 @@ func (c *Comparison) restoreSecrets(d Difference, changed map[unit]bool) {
 		}
 	}
 
-	if d.Action != Create || o.Type.Name != "host" {
+	if d.Action != Create {
 		return
 	}
 
-	// No site declares the secrets that were generated for the parameters of the host's applications.
-	ofHost := model.FormerSecretsAt(c.org.Row.ID, c.request.Site, o.secretsPath())
-	for _, former := range state.List[model.FormerSecretRow](c.org.State, ofHost) {
-		if former.Setting.AppID != "" && declared[former.Setting.Name] == nil {
-			c.restoreSecret(declaredSetting{o, former.Setting.Name}, "")
+	ofOwner := model.FormerSecretsAt(c.org.Row.ID, c.request.Site, o.secretsPath())
+	for _, former := range state.List[model.FormerSecretRow](c.org.State, ofOwner) {
+		if former.Undeclared && declared[former.Setting.Name] == nil {
+			c.restoreSecret(declaredSetting{o, former.Setting.Name}, former.Setting.Sealed)
 		}
 	}
 }
@@ -279,7 +280,9 @@ func (s declaredSetting) rotationCommand() string {
 // addRestorations passes the returning values to the operations that write their settings.
 func (c *Comparison) addRestorations(ops []Operation) {
 	for i, op := range ops {
-		if op.creates || strings.HasSuffix(op.Route, "settings.bulk") {
+		if op.createsWebhook() {
+			ops[i] = c.withSigningSecret(op)
+		} else if op.creates || strings.HasSuffix(op.Route, "settings.bulk") {
 			ops[i].restores = c.secrets.restored[op.object.home]
 		}
 	}
@@ -288,13 +291,17 @@ func (c *Comparison) addRestorations(ops []Operation) {
 // finishRestoration follows an operation that has written the settings of an object. It adds the returning secrets that
 // the site doesn't declare, and notes the IDs of all of them.
 func (c *Comparison) finishRestoration(tx *state.Tx, op Operation) error {
+	if op.createsWebhook() { // no revision covers it, so nothing can take it back
+		state.Delete[model.FormerSecretRow](tx, c.signingSecretRow(op.object).Key())
+	}
+
 	for _, key := range slices.Sorted(maps.Keys(op.restores)) {
 		former := op.restores[key]
 		row := former.Setting
 		row.Owner.ID = c.ids[op.object.home]
 		if written, ok := state.Get[model.SettingRow](tx, row.Key()); ok {
 			former.Setting.ID = written.ID
-		} else if err := state.Put(tx, &row); err != nil {
+		} else if err := orchestrate.RestoreSetting(tx, &row); err != nil {
 			return err
 		}
 	}

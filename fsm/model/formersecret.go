@@ -14,6 +14,8 @@ type FormerSecretRow struct {
 	// Setting is the row as it was. Once the value has returned, it has the ID of the new row.
 	Setting SettingRow `json:"setting"`
 	Removed time.Time  `json:"removed"`
+	// Undeclared means that the site never had the secret, so it returns together with its owner.
+	Undeclared bool `json:"undeclared,omitempty"`
 
 	// These say where the secret could go. The IDs are empty for the levels of the organization.
 	EnvID      string   `json:"envId,omitempty"`

@@ -44,6 +44,8 @@ type Plan struct {
 	NewSecrets []PlanSecret `json:"newSecrets,omitempty"`
 	// Uninstalls has the hosts that would lose an application, by its name. It covers the same hosts as NewSecrets.
 	Uninstalls map[string][]string `json:"uninstalls,omitempty"`
+	// DeletedSecrets has the paths of the secret settings that a site or a promotion would delete.
+	DeletedSecrets []string `json:"deletedSecrets,omitempty"`
 	// Site has the differences, for a request that applies a site.
 	Site *SiteComparison `json:"site,omitempty"`
 	// LeftAlone lists the hosts that would deliberately keep something other than the site declares, with the reasons.

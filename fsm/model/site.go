@@ -25,7 +25,8 @@ type SiteRequest struct {
 	// Omitted lists which of the top-level keys "roles" and "hosts" the directory lacks. If that uninstalls applications,
 	// the request is refused, because a file may have been lost.
 	Omitted []string `json:"omitted,omitempty"`
-	// Force allows an edit of a role's selector that leaves the role without hosts in an environment.
+	// Force allows an edit of a role's selector that leaves the role without hosts in an environment, and generating
+	// secrets in the first apply after a restore.
 	Force bool `json:"force,omitempty"`
 
 	// ID identifies this apply in the site's record. The server chooses an ID if it is missing.
@@ -92,8 +93,6 @@ type SiteComparison struct {
 	// Missing has the digests of the contents that the request must include. If there are any, nothing was compared.
 	Missing     []string         `json:"missing,omitempty"`
 	Differences []SiteDifference `json:"differences,omitempty"` // creations and updates, and then deletions
-	// DeletedSecrets has the paths of the secret settings that would be deleted. Only a plan has them.
-	DeletedSecrets []string `json:"deletedSecrets,omitempty"`
 	// RestoredSecrets lists the generated secrets that would get their earlier values back.
 	RestoredSecrets []RestoredSecret `json:"restoredSecrets,omitempty"`
 	// HasWrites is whether applying the site would change objects, or the record of its commit and of what it owns.
@@ -216,6 +215,8 @@ type OwnedField struct {
 type SiteRow struct {
 	OrgID string `json:"orgId"`
 	Site
+	// Epoch is the cluster's epoch at the last apply of the whole site. Restoring a backup starts another one.
+	Epoch uint64 `json:"epoch"`
 	// Versions has digests of the last applied versions, oldest first, with which Muster recognizes a revert. Its keys
 	// are "roles" and "hosts" for all objects of those types, and a role's ID for that role's selector.
 	Versions map[string][]string `json:"versions,omitempty"`

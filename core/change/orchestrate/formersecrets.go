@@ -22,6 +22,15 @@ func WithFormerSecrets(tx *state.Tx, former map[string]*model.FormerSecretRow, w
 	return write()
 }
 
+// RestoreSetting stores a former secret under an owner that the transaction has just created again.
+func RestoreSetting(tx *state.Tx, row *model.SettingRow) error {
+	if err := state.Put(tx, row); err != nil || row.Owner.Level != model.LevelRole {
+		return err
+	}
+
+	return followRoleSettings(tx, row.Owner.ID)
+}
+
 // returningSecret returns the earlier row whose value a setting gets because of WithFormerSecrets, or nil.
 func returningSecret(tx *state.Tx, doc *model.Setting) *model.SettingRow {
 	if doc.Generate == 0 && doc.Sealed == "" {

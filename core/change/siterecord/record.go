@@ -63,7 +63,7 @@ func validate(doc model.SiteRequest) error {
 
 // load returns a copy of a site's row, or a new row if the site has never been applied.
 func load(tx *state.Tx, orgID, name string) *model.SiteRow {
-	row := &model.SiteRow{OrgID: orgID, Site: model.Site{Name: name}}
+	row := &model.SiteRow{OrgID: orgID, Site: model.Site{Name: name}, Epoch: tx.Epoch()}
 	if stored, ok := state.Edit[model.SiteRow](tx, row.Key()); ok {
 		return stored
 	}
@@ -112,6 +112,10 @@ func Record(tx *state.Tx, orgID string, doc model.SiteRequest, owned Ownership, 
 	row.FormerNames = maps.Clone(owned.FormerNames)
 	maps.DeleteFunc(row.FormerNames, func(id string, _ []string) bool { return !row.Owns(id) })
 	replaceFields(tx, row, owned.Fields)
+	if isLast && len(doc.Only) == 0 {
+		row.Epoch = tx.Epoch()
+	}
+
 	if isLast {
 		row.LastApply = model.SiteApply{
 			ID:         cmp.Or(doc.ID, strings.ToLower(rand.Text())),

@@ -30,7 +30,7 @@ func siteFlags(f *pflag.FlagSet) {
 	f.StringSlice("destroy", nil,
 		"allow destroying the machine of this `HOST`, which the site no longer declares; may be repeated")
 	f.Bool("no-repair", false, "deliver only the changes: don't retry failures, continue rollouts or restore drift")
-	f.Bool("force", false, "accept steps that are known to fail, and selectors that leave a role without hosts")
+	f.Bool("force", false, "accept steps that would fail, roles that lose their hosts, and new secrets after a restore")
 	f.Bool("take-over", false, "take ownership of objects and settings that another site owns")
 	f.IntSlice("override", nil, "allow the site to bring back this canceled or reverted `REVISION`; may be repeated")
 }
@@ -327,9 +327,13 @@ func losses(plan *model.Plan) (all []loss) {
 		}})
 	}
 
-	for _, path := range plan.Site.DeletedSecrets {
+	for _, path := range plan.DeletedSecrets {
 		secret := model.SiteDifference{Action: site.Delete, Kind: "secret", Path: path, Title: "the secret " + path}
 		all = append(all, loss{SiteDifference: secret})
+	}
+
+	if plan.Site == nil {
+		return all
 	}
 
 	for _, restored := range plan.Site.RestoredSecrets {

@@ -82,6 +82,8 @@ func writePlan(b *strings.Builder, p *model.Plan) {
 		return
 	}
 
+	b.WriteString(lossesText(p))
+
 	// These types have internal names that users would not recognize.
 	nouns := map[string]string{
 		"applicationkey":      "API key",

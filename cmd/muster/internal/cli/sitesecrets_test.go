@@ -260,3 +260,50 @@ func TestGeneratedSecretReturnsThroughPromotionsAndHotfixes(t *testing.T) {
 	promote()
 	hosts.ExpectFiles("h00", "hello v1 443", correct, "promoted v1 443", correct, "hotfixed v1 443", correct)
 }
+
+func TestSecretsThatTheSiteNeverHadReturnWithTheirOwners(t *testing.T) {
+	t.Parallel()
+	const correct = `roles: {db: {hosts: '*'}}
+webhooks:
+  cmdb: {protocol: HTTPS, serverName: a.example.org, method: POST, authenticationMethod: NO_AUTH, events: ["host.*"]}`
+	e := newShell(t).writeSite()
+	signingSecret := func() string { return e.ok("api GET organizations/acme/webhooks/cmdb -o jsonpath={.signingSecret}") }
+	e.ok("apply --detach " + e.declare(correct).folder)
+	e.ok("secret set pw --generate --role db --detach")
+	password, signing := e.secretValue("pw --role db"), signingSecret()
+
+	e.declare("roles: {}").applyAsPlanned()
+	e.declare(strings.Replace(correct, "a.example", "b.example", 1)).applyAsPlanned()
+	if signingSecret() == signing {
+		t.Error("another receiver has got the signing secret")
+	}
+
+	e.declare("roles: {}").applyAsPlanned()
+	e.declare(correct).applyAsPlanned()
+	e.unchanged()
+	e.expectSecret("pw --role db", password)
+	if got := signingSecret(); got != signing {
+		t.Errorf("the signing secret is %q, want %q", got, signing)
+	}
+}
+
+func TestFirstApplyAfterARestoreGeneratesNoSecretUnlessForced(t *testing.T) {
+	t.Parallel()
+	const lab = "environments: {Lab: {}}\n"
+	e := newShell(t).writeSite("applications/db.yaml", "parameters: [{key: pw, generate: 16}]")
+	e.ok("apply --detach " + e.declare(lab).folder)
+	backup := e.db.Save(t)
+	for content, secret := range map[string]string{
+		labWithToken: "environments/Lab/settings/token",
+		lab + "roles: {db: {hosts: '*', applications: [db]}}": "applications/db/parameters/pw",
+	} {
+		e.db.Restore(t, backup)
+		e.declare(content).refuses("", exitConflict, "secrets that hosts may already have: "+secret)
+		e.ok("apply --force --detach " + e.folder)
+	}
+
+	// An apply without differences shows that the backup had everything.
+	e.db.Restore(t, backup)
+	e.ok("apply --detach " + e.declare(lab).folder)
+	e.ok("apply --detach " + e.declare(labWithToken).folder)
+}
