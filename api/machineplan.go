@@ -49,8 +49,9 @@ func askAboutMachines(c *call, tx *state.Tx, at scope, effects []model.PlanMachi
 			continue
 		}
 
-		// A request for one machine has asked in its prepare step, where a site's platforms don't exist yet.
-		if c.site != "" {
+		// A request for one machine has asked in its prepare step, where a site's platforms don't exist yet. The check
+		// of a rebuilt machine would find its predecessor in the way.
+		if c.site != "" && !machines.IsRebuilt(tx, effect.HostID) {
 			c.releaseCPUSlot()
 			err := c.srv.cfg.Platforms.Check(ctx, tx, effect.HostID, c.releaseCPUSlot)
 			if err != nil && model.CodeOf(err) == model.Conflict {

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/change/siterecord"
+	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
@@ -136,7 +137,14 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteRequest) (any, err
 	}
 
 	describeApply(c, tx, doc)
-	return afterDelivery(func() (any, error) { return finishSite(c, tx, at, doc, compared, provisions) }), nil
+	return afterDelivery(func() (any, error) {
+		record, err := finishSite(c, tx, at, doc, compared, compared.SkipOutdated(tx.Untracked(), provisions))
+		if err != nil {
+			return nil, err
+		}
+
+		return record, machines.PostponeDestructions(tx, awaitedApply(c, doc, compared))
+	}), nil
 }
 
 // writeSite calls write, which makes the edits of a site or a hotfix, and then checks them as a whole.

@@ -255,7 +255,7 @@ func TestPlanSaysThatAServerWillBeReset(t *testing.T) {
 	const reset, off = "this server is on and will be reset", "this server is on and will be turned off"
 	expect("POST", siteVM+"/instance/", "{}", reset)
 	expect("POST", inAcme+"/rollouts/_start", `{"q": "name:vm", "action": "provision"}`, reset)
-	expect("POST", siteApply, siteWrites(provisionVM), reset)
+	expect("POST", siteApply, erasing("vm", provisionVM), reset)
 
 	g.ask("admin", "POST", siteVM+"/instance/", "{}", 201, "")
 	g.confirmMachines()

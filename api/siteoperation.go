@@ -48,6 +48,7 @@ func operationCall(c *call, op site.Operation) *call {
 func siteOrganization(c *call, r state.Reader, at scope, viewer caller) site.Organization {
 	org := site.Organization{Row: at.org, State: r, Grants: viewer.grantsOf(r, at.org.ID)}
 	org.BodyBytes = len(c.body)
+	org.Driver = c.srv.cfg.Machines.Driver
 	org.MayCall = func(route string) bool { return org.Grants.At("", "").Has(c.srv.endpoints[route].need) }
 	org.Read = func(op site.Operation) (any, error) {
 		if err := c.req.Context().Err(); err != nil {
@@ -108,7 +109,11 @@ func writeSitePart(c *call, tx *state.Tx, op site.Operation) (any, error) {
 		})
 	}
 
-	_, result, err := checkedWrite(sub, tx, write)
+	at, result, err := checkedWrite(sub, tx, write)
+	if err == nil && op.FreesHost {
+		err = machines.FreeHost(tx, at.org.ID, at.host.ID)
+	}
+
 	return result, err
 }
 
@@ -124,10 +129,31 @@ func provisionForSite(c *call, tx *state.Tx, op site.Operation) (any, error) {
 		return nil, err
 	}
 
+	// The comparison only predicts the host's driver, so check the work that was actually stored.
+	if work, ok := machines.WorkOn(tx, at.host.ID); ok && work.ErasesServer && !op.MayErase {
+		return nil, model.Errorf(model.Conflict, "this erases a physical server; nothing was done: to allow that, "+
+			"pass --destroy %s", model.ShellWord(work.Name))
+	}
+
 	c.machineWarnings = model.Union(c.machineWarnings, sub.machineWarnings)
 	if c.rollout != nil && c.rollout.Unreleased {
 		err = machines.AwaitRelease(tx, at.host.ID, c.rollout)
 	}
 
 	return machine, err
+}
+
+// awaitedApply describes the work of an apply, after it has started its repairs.
+func awaitedApply(c *call, doc model.SiteRequest, compared *site.Comparison) model.AwaitedApply {
+	apply := model.AwaitedApply{Site: doc.Site, Only: doc.Only, Rollouts: rolloutIDs(c), Machines: compared.NewMachines()}
+
+	// Drift that the apply doesn't repair is not its failure.
+	switch {
+	case c.flag("no_repair", false), c.query.Has(spec.ParamEmergency):
+		apply.DriftBefore = model.IgnoreDrift()
+	case c.query.Has(spec.ParamPlan):
+		apply.DriftBefore = model.PlanTime(c.query.Get(spec.ParamPlan))
+	}
+
+	return apply
 }

@@ -218,7 +218,7 @@ func machineWaitReason(r state.Reader, i *model.MachineRow) string {
 	case w.Question != "" && w.Error == "":
 		return model.WaitsAtQuestion + w.Question
 	case w.Do == model.ActionDestroy && w.Error == "":
-		return "the machine is being destroyed"
+		return cmp.Or(w.Progress, "the machine is being destroyed")
 	case w.Progress != "" && w.Error == "":
 		return w.Progress
 	case w.Step == model.StepEnroll && i.Agentless:

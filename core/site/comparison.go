@@ -30,6 +30,7 @@ type Comparison struct {
 	included    []string             // IDs of the compared objects, machines and settings
 	unclaimed   map[string]string    // paths of what the site declares and the caller may not make it own, by ID
 	dependents  map[string]bool      // whether the caller may deploy to all dependents of an environment, by its ID
+	erasable    map[*Object]bool     // the hosts that the request names in Destroy
 	next        siterecord.Ownership
 }
 

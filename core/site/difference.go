@@ -35,6 +35,7 @@ type Difference struct {
 	Fields []Field // of an update
 
 	local, server *Object
+	isRebuild     bool // it destroys a machine that the same apply creates again
 }
 
 // Field is one difference in an object. It never contains a secret.

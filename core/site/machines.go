@@ -52,23 +52,28 @@ func unwantedMachines(server *Tree, inSite map[string]*Object, owned set) (hosts
 }
 
 // addMachines adds the differences that create the site's missing machines, and that destroy the machines of the hosts
-// in unwanted if the request allows it. onServer has the server's objects by path.
+// in unwanted, as far as the request allows that. onServer has the server's objects by path.
 func (c *Comparison) addMachines(local *Tree, onServer map[string]*Object, unwanted []*Object) {
+	declared := slices.DeleteFunc(slices.Clone(local.Objects), func(o *Object) bool { return !o.WantsMachine })
+	c.erasable = c.namedHosts(slices.Concat(declared, unwanted))
+
 	var added []Difference
-	for _, o := range local.Objects {
-		if o.WantsMachine && c.needsMachine(onServer[o.home]) {
-			added = append(added, Difference{Action: Create, Path: machineOf(o).home, local: machineOf(o)})
-			c.result.Machines = append(c.result.Machines, model.SiteMachine{Environment: o.Owner.Name, Host: o.Name})
-		}
+	inSite := local.byPath()
+	for _, o := range declared {
+		added = append(added, c.compareMachine(o, onServer[o.home], inSite)...)
 	}
 
-	confirmed := c.confirmedDestructions(unwanted)
-	inSite := local.byPath()
 	for _, host := range unwanted {
 		c.postponeDeletions(host)
 
+		// A server that stays uninstalled may be this machine's replacement.
+		if c.erasable[host] && len(c.result.Unerased) > 0 {
+			c.warn("the machine of %s stays until the site's servers are installed", host.Title())
+			delete(c.erasable, host)
+		}
+
 		// A hotfix needs the difference, to refuse it.
-		if !confirmed[host] && c.request.Hotfix == "" {
+		if !c.erasable[host] && c.request.Hotfix == "" {
 			c.keepMachine(host, inSite[host.home] != nil)
 			continue
 		}
@@ -91,10 +96,10 @@ func (c *Comparison) addMachines(local *Tree, onServer map[string]*Object, unwan
 	c.differences = slices.Insert(c.differences, at, added...)
 }
 
-// confirmedDestructions returns the hosts in unwanted that the request names in Destroy.
-func (c *Comparison) confirmedDestructions(unwanted []*Object) map[*Object]bool {
+// namedHosts returns the hosts in candidates that the request names in Destroy.
+func (c *Comparison) namedHosts(candidates []*Object) map[*Object]bool {
 	byName := map[string][]*Object{}
-	for _, host := range unwanted {
+	for _, host := range candidates {
 		byName[host.Name] = append(byName[host.Name], host)
 		byName[host.fullName()] = []*Object{host}
 	}
@@ -103,7 +108,7 @@ func (c *Comparison) confirmedDestructions(unwanted []*Object) map[*Object]bool 
 	for _, name := range c.request.Destroy {
 		switch hosts := byName[name]; len(hosts) {
 		case 0: // not an error, so that the command can be repeated after the machine is gone
-			c.warn("nothing is destroyed for %.200q: the site has not dropped a machine of its own with this name", name)
+			c.warn("nothing is destroyed for %.200q: the site has no machine of its own with this name", name)
 		case 1:
 			confirmed[hosts[0]] = true
 		default:
@@ -123,26 +128,6 @@ func (c *Comparison) keepMachine(host *Object, isDeclared bool) {
 	if !isDeclared {
 		c.differences = slices.DeleteFunc(c.differences, func(d Difference) bool { return d.server.within(host) })
 	}
-}
-
-// needsMachine reports whether a host whose machine the site declares must be provisioned. host is the server's
-// version, or nil.
-func (c *Comparison) needsMachine(host *Object) bool {
-	if host == nil || host.Machine == nil {
-		return true
-	}
-
-	switch {
-	case host.Machine.Get("step") == string(model.ActionDestroy):
-		c.Refusal = model.Errorf(model.Conflict, "the machine of %s is being destroyed; nothing was done: wait for "+
-			"that, or call it off with muster machine forget --operation %s", host.Title(), idIn(host.Machine))
-	case host.Machine.Get("canProvision") == true:
-		return true
-	case host.Doc.Get("state") == string(model.HostProvisioning):
-		c.result.Machines = append(c.result.Machines, model.SiteMachine{Environment: host.Owner.Name, Host: host.Name})
-	}
-
-	return false
 }
 
 // postponeDeletions drops the deletions of what a host needs until its machine is destroyed: its platform, distribution

@@ -28,6 +28,9 @@ type Operation struct {
 	Files map[string][]byte `json:"-"` // by name
 	Tree  *filetree.Tree    `json:"-"` // Body has its entries, which identify it for a plan's ID
 
+	MayErase  bool // a provisioning may install a physical server
+	FreesHost bool // a destruction takes the machine from its host immediately
+
 	object  *Object
 	creates bool // the result is the object's document
 }
@@ -111,10 +114,12 @@ func (c *Comparison) Operations() (edits, provisions []Operation, err error) {
 		}
 
 		switch {
+		case d.machine() != nil && d.Action == Create:
+			provisions = append(provisions, c.machineOperation(d))
+		case d.machine() != nil:
+			edits = append(edits, c.machineOperation(d))
 		case d.Action == Delete:
 			edits = append(edits, d.server.deletion(c.owned)...)
-		case d.machine() != nil:
-			provisions = append(provisions, d.local.creation())
 		case d.local.Type.Name == "application":
 			applications = append(applications, d.operations()...)
 		default:

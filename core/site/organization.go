@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/document"
+	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
@@ -27,6 +28,8 @@ type Organization struct {
 	Read func(op Operation) (any, error)
 	// MayCall reports whether the caller has the permission that a route requires, at the organization.
 	MayCall func(route string) bool
+	// Driver looks up a platform's driver by its class name.
+	Driver func(class string) (machines.DriverInfo, bool)
 	// BodyBytes is the size of the request's body, which counts toward the memory of a comparison.
 	BodyBytes int
 }

@@ -48,9 +48,10 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 		return nil, call, model.Errorf(model.Conflict, "the machine was not made by a platform")
 	}
 
-	// The handle identifies the machine at its provider, and the machine's row has the latest one. Only a machine without
-	// a handle is destroyed after its row is gone.
+	// The handle identifies the machine at its provider, and the machine's row has the latest one. A destruction that
+	// outlives the row has a copy.
 	call.Key = w.MachineID
+	call.Handle = w.Handle
 	call.Properties = propertyMap(w.Properties)
 	call.Begun = w.Begun
 	if i, ok := state.Get[model.MachineRow](r, w.HostID); ok && i.ID == w.MachineID {

@@ -36,6 +36,8 @@ type job struct {
 	previous drivers.Machine // the last response of Create
 	prompt   prompt
 
+	blockedChecks int // how many checks in a row have found that the apply of a destruction is blocked
+
 	committing sync.Mutex // keeps progress and results in order
 }
 
@@ -60,6 +62,10 @@ func (j *job) takeSteps(ctx context.Context) {
 			return
 		case lookup.Suspended(view, w.OrgID):
 			wait(ctx, ws, nil, time.Time{})
+		case !w.Failed && machines.IsRevoked(view, w):
+			j.commit(ctx, func(tx *state.Tx) error { return machines.StopRevoked(tx, j.id, j.mark) })
+		case w.IsPostponed():
+			j.checkPostponed(ctx, w)
 		case j.hasNewInputs(view, w):
 			j.commit(ctx, func(tx *state.Tx) error { return machines.ResumeMachine(tx, j.id, j.mark) })
 		case w.Failed, awaitsPredecessor(view, w), machines.AwaitsRelease(view, w):
@@ -82,6 +88,11 @@ func (j *job) work(r state.Reader) (*model.MachineWork, bool) {
 func (j *job) hasNewInputs(r state.Reader, w *model.MachineWork) bool {
 	harmless := w.Provisions() || w.Do == model.ActionDestroy || w.Do == model.ActionCleanUp
 	if w.Inputs == "" || (w.Failed && !harmless && time.Since(w.Begun) > resumePowerWithin) {
+		return false
+	}
+
+	// Any apply can change a setting, and the server may have gone into service since the work failed.
+	if (w.Failed && w.ErasesServer) || machines.IsRevoked(r, w) {
 		return false
 	}
 
@@ -124,7 +135,7 @@ func (j *job) step(ctx context.Context, platformID string) {
 	ws := state.NewWatchSet()
 	view := j.cfg.Store.Local()
 	work, ok := j.work(view.Watched(ws))
-	if !ok || work.Failed || lookup.Suspended(view, work.OrgID) {
+	if !ok || work.Failed || lookup.Suspended(view, work.OrgID) || machines.IsRevoked(view, work) {
 		return
 	}
 

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/sleep"
@@ -34,6 +35,7 @@ type Config struct {
 	// ConsoleTail returns the recent console output of a machine, without secrets. It may be nil.
 	ConsoleTail func(machineID string) string
 	Log         *slog.Logger
+	Fleet       *fleet.Index // caches the summaries of hosts; nil: the duty has its own
 
 	CallTimeout time.Duration // of a call to a driver without progress; default 2 min
 	Poll        time.Duration // interval of status calls while a machine starts or stops; default 2 s
@@ -45,6 +47,7 @@ type Config struct {
 const callsPerPlatform = 4
 
 func (c Config) withDefaults() Config {
+	c.Fleet = cmp.Or(c.Fleet, &fleet.Index{})
 	c.CallTimeout = cmp.Or(c.CallTimeout, 2*time.Minute)
 	c.Poll = cmp.Or(c.Poll, 2*time.Second)
 	c.MinBackoff = cmp.Or(c.MinBackoff, 2*time.Second)

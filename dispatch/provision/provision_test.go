@@ -212,7 +212,8 @@ func (w *fixture) do(fn func(tx *state.Tx) error) {
 }
 
 func (w *fixture) driver(c string) (machines.DriverInfo, bool) {
-	return machines.DriverInfo{Name: "Cloud", Power: true}, c == class
+	_, isPhysical := w.serves.(drivers.Booter)
+	return machines.DriverInfo{Name: "Cloud", Power: true, Physical: isPhysical}, c == class
 }
 
 func (w *fixture) provision() string {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"sync"
@@ -58,7 +59,36 @@ type session struct {
 // connect opens a session with the hypervisor that the call's handle or settings name. The session lasts until its
 // close function is called or ctx ends, which is also the only way to interrupt a request. Connection errors name the
 // setting to change. They are final if libvirt refuses the connection, and temporary if it does not respond.
+//
+// If the settings have another URL than the handle, the hypervisor may have moved, or the URL may only be meant for new
+// machines. The machine's domain decides. Its disk doesn't, because hypervisors can share a pool.
 func connect(ctx context.Context, c drivers.Call) (*session, error) {
+	var stored handle
+	configured := cmp.Or(settings(c.Settings).text(keyURL), defaultURL)
+	if c.Agent != nil || json.Unmarshal([]byte(c.Handle), &stored) != nil || stored.URL == configured {
+		return openSession(ctx, c)
+	}
+
+	moved := c
+	moved.Handle = handle{URL: configured, Pool: stored.Pool, Owner: stored.Owner}.String()
+	if s, err := openSession(ctx, moved); err == nil {
+		if _, err := s.ownDomain(); err == nil {
+			return s, nil
+		}
+
+		s.close()
+	}
+
+	s, err := openSession(ctx, c)
+	if err != nil {
+		return nil, fmt.Errorf("the machine was not found at the configured URL, and its earlier URL fails: %w", err)
+	}
+
+	return s, nil
+}
+
+// openSession is connect for the URL in the call's handle, or in its settings if it has no handle.
+func openSession(ctx context.Context, c drivers.Call) (*session, error) {
 	s := &session{call: c, settings: c.Settings}
 	if err := s.locate(); err != nil {
 		return nil, err

@@ -33,6 +33,8 @@ const (
 	StepCall   MachineStep = "call"   // call the driver
 	StepBoot   MachineStep = "boot"   // wait until the machine is in the expected state
 	StepEnroll MachineStep = "enroll" // wait until the machine's agent enrolls
+	StepApply  MachineStep = "apply"  // wait until the rest of a site's apply has succeeded
+	StepUnlist MachineStep = "unlist" // wait until the host has left its host lists
 )
 
 // MachineWork is the row of a driver's work on a machine (design section 9). A machine has at most one.
@@ -48,6 +50,12 @@ type MachineWork struct {
 	Mark       string        `json:"mark"` // random id of this work: results for other work are ignored
 	Begun      time.Time     `json:"begun"`
 	Actor      string        `json:"actor,omitempty"`
+	Epoch      uint64        `json:"epoch"` // in which the work was requested
+
+	// ErasesServer means that the work installs a physical server, whose disk may have anything on it.
+	ErasesServer bool `json:"erasesServer,omitempty"`
+	// BuiltFrom is a digest of the image or installer with which a new machine was first started.
+	BuiltFrom string `json:"builtFrom,omitempty"`
 
 	Attempts int       `json:"attempts,omitempty"` // attempts at the current step
 	Next     time.Time `json:"next,omitzero"`      // next attempt after an error
@@ -71,12 +79,24 @@ type MachineWork struct {
 
 	// AwaitsRollout is the ID of a rollout whose revisions must be released before the machine is created.
 	AwaitsRollout string `json:"awaitsRollout,omitempty"`
+	// Apply is the apply that must succeed before the machine is destroyed, or nil.
+	Apply *AwaitedApply `json:"apply,omitempty"`
 	// DeletesHost means that the host is deleted once its machine is destroyed.
 	DeletesHost bool `json:"deletesHost,omitempty"`
-	// Properties are the machine's properties, for a destruction that outlives its row.
+	// Handle and Properties are copied from the machine, for a destruction that outlives its row.
+	Handle     string     `json:"handle,omitempty"`
 	Properties []Property `json:"properties,omitempty"`
 
 	Image *Image `json:"image,omitempty"` // the image to create
+}
+
+// AwaitedApply identifies the work that an apply has started. OutcomeScope describes the fields.
+type AwaitedApply struct {
+	Site        string    `json:"site"`
+	Only        []string  `json:"only,omitempty"`
+	Rollouts    []string  `json:"rollouts,omitempty"`
+	Machines    []string  `json:"machines,omitempty"`
+	DriftBefore time.Time `json:"driftBefore,omitzero"`
 }
 
 // MACAddressKey is the setting with the addresses by which a machine is recognized when it boots from the network.
@@ -112,15 +132,26 @@ func (*MachineWork) Table() string { return "machinework" }
 // Key returns the id of the machine.
 func (w *MachineWork) Key() string { return w.MachineID }
 
-// Ranges returns the work of the organization, of the platform and of the host, and all open or all failed work.
+// Ranges returns the work of the organization, of the platform and of the host, and all open or all failed work. A
+// destruction whose apply has succeeded is also in UnlistedMachinesOf.
 func (w *MachineWork) Ranges() []string {
 	rs := []string{MachineWorkOf(w.OrgID), MachineWorkOfPlatform(w.PlatformID), MachineWorkOfHost(w.HostID)}
 	if w.Failed {
 		return append(rs, FailedMachineWork)
 	}
 
+	if w.Apply != nil && w.Step != StepApply {
+		rs = append(rs, UnlistedMachinesOf(w.OrgID))
+	}
+
 	return append(rs, OpenMachineWork)
 }
+
+// UnlistedMachinesOf returns the range of an organization's destructions that keep their hosts out of host lists.
+func UnlistedMachinesOf(orgID string) string { return "unlisted/" + orgID }
+
+// IsPostponed reports whether the work is a destruction that has yet to reach the driver, because it ends an apply.
+func (w *MachineWork) IsPostponed() bool { return w.Step == StepApply || w.Step == StepUnlist }
 
 // Provisions reports whether the work ends with the enrollment of an agent.
 func (w *MachineWork) Provisions() bool { return w.Do == ActionCreate || w.Do == ActionAttach }

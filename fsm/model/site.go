@@ -18,8 +18,8 @@ type SiteRequest struct {
 	Contents [][]byte `json:"contents,omitempty"`
 	// Only limits the request to the objects at or below these paths, such as "applications/web".
 	Only []string `json:"only,omitempty"`
-	// Destroy names the hosts whose machines may be destroyed if the site no longer declares them, as HOST or
-	// ENVIRONMENT/HOST.
+	// Destroy names the hosts that may lose their disks, as HOST or ENVIRONMENT/HOST. It allows destroying a machine that
+	// the site no longer declares, installing a physical server, and rebuilding a machine whose agent never enrolled.
 	Destroy []string `json:"destroy,omitempty"`
 
 	// ID identifies this apply in the site's record. The server chooses an ID if it is missing.
@@ -109,6 +109,8 @@ type SiteComparison struct {
 	Machines []SiteMachine `json:"machines,omitempty"` // the machines that platforms have to create or destroy
 	// Undestroyed names the hosts whose machines the site no longer declares, and the request doesn't allow to destroy.
 	Undestroyed []string `json:"undestroyed,omitempty"`
+	// Unerased names the hosts whose physical servers need an installation that the request doesn't allow.
+	Unerased []string `json:"unerased,omitempty"`
 	// HasPostponed is whether some deletions need another apply, after the machines have been destroyed.
 	HasPostponed bool `json:"hasPostponed,omitempty"`
 }
@@ -118,6 +120,11 @@ func (c *SiteComparison) LeftAlone() []PlanGroup {
 	groups := slices.Clone(c.Overridden)
 	for _, host := range c.Undestroyed {
 		reason := "its machine is no longer in the site: to destroy it, pass --destroy " + ShellWord(host)
+		groups = append(groups, PlanGroup{Hosts: []string{host}, Reason: reason})
+	}
+
+	for _, host := range c.Unerased {
+		reason := "its server may be in use: to erase and install it, pass --destroy " + ShellWord(host)
 		groups = append(groups, PlanGroup{Hosts: []string{host}, Reason: reason})
 	}
 

@@ -58,7 +58,7 @@ hosts:`
 	try(false, "validate SITE", `no driver "kvm"`, `no flavor "debain"`, `"platform" is missing`)
 
 	declare(shared, host("web1", "true"), host("web2", "true"), host("web3", "false"))
-	plan := try(true, "plan SITE", "+ machine Prod/web1", "Prod/web2: create a machine on platform kvm", "/etc/page")
+	plan := try(true, "plan SITE", "+ machine Prod/web1", "Prod/web2: create a machine on platform kvm", "install page")
 	_, planID, _ := strings.Cut(plan, "--plan ")
 	try(true, "apply SITE --plan "+planID, "Prod/web1  machine created", "Prod/web2  machine created")
 	expectPages(2)

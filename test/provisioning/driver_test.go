@@ -282,3 +282,25 @@ func TestImageNeedsANewNameAndADiskThatIsNotRaw(t *testing.T) {
 	r.files["libvirt.domain.fmt"] = []byte(strings.ReplaceAll(string(r.files["libvirt.domain.fmt"]), "qcow2", "raw"))
 	r.final(r.driver.CreateImage(t.Context(), r.create("web2"), model.Image{Name: "raw"}), "qcow2")
 }
+
+func TestMachineIsFoundAfterItsHypervisorHasMoved(t *testing.T) {
+	r := newRig(t, "qemu")
+	r.useBlankImage()
+	r.settings["libvirt.connectUrl"] = r.proxy(func(_, _ packet) bool { return true })
+	c := r.create("web1")
+
+	// A hypervisor that lacks the machine is only meant for new machines.
+	c.Settings = encode(values{"libvirt.connectUrl": r.URL("test")})
+	if m, err := r.driver.Status(t.Context(), c); err != nil || m.State != drivers.Running {
+		t.Fatalf("got %+v, %v, want the running machine", m, err)
+	}
+
+	r.must(os.Remove(r.Socket + "-proxy"))
+	if err := r.driver.Destroy(t.Context(), c); err == nil || drivers.IsFinal(err) {
+		t.Fatalf("got %v, want a temporary error while the machine can't be reached", err)
+	}
+
+	c.Settings = encode(values{"libvirt.connectUrl": r.URL("qemu")})
+	r.must(r.driver.Destroy(t.Context(), c))
+	r.must(r.leftovers())
+}

@@ -109,7 +109,7 @@ func NewMachines(tx *state.Tx) map[string]*model.MachineRow {
 			continue
 		}
 
-		if e.Old == nil || (e.Old.State == model.MachineError && e.New.State != model.MachineError) {
+		if e.Old == nil || e.Old.ID != e.New.ID || (e.Old.State == model.MachineError && e.New.State != model.MachineError) {
 			out[e.New.HostID] = e.New
 		}
 	}

@@ -158,12 +158,16 @@ func (o *Roster) members(list *hostList, matching []model.ListedHost) []model.Li
 	})
 }
 
-// leaving returns the hosts that rollouts keep out of the lists with a selector, and the hosts that an unfinished
-// retirement has left without their applications.
+// leaving returns the hosts that rollouts keep out of the lists with a selector, the hosts that an unfinished
+// retirement has left without their applications, and the hosts whose machines an apply is about to destroy.
 func (o *Roster) leaving(selector string) map[hostName]bool {
 	names := map[hostName]bool{}
 	for _, id := range state.Keys[model.AppliedRow](o.r, model.TornDownHostsOf(o.orgID)) {
 		names[o.nameOf(id)] = true
+	}
+
+	for _, work := range state.List[model.MachineWork](o.r, model.UnlistedMachinesOf(o.orgID)) {
+		names[o.nameOf(work.HostID)] = true
 	}
 
 	for _, row := range state.List[model.RolloutHostRow](o.r, model.LeavingHostsOf(o.orgID)) {

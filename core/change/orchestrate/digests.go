@@ -166,10 +166,12 @@ func removalsAndMachineWork(tx *state.Tx) map[string]string {
 			continue
 		}
 
-		// A plan to destroy one machine must not apply to its successor.
-		out[w.New.HostID] += string(w.New.Do) + " "
+		// A plan to destroy one machine must not apply to its successor. The destruction comes first, because the two
+		// operations of a rebuild are listed in the order of their random IDs.
 		if w.New.Do == model.ActionDestroy {
-			out[w.New.HostID] += w.New.MachineID + " "
+			out[w.New.HostID] = "destroy " + w.New.MachineID + " " + out[w.New.HostID]
+		} else {
+			out[w.New.HostID] += string(w.New.Do) + " "
 		}
 	}
 

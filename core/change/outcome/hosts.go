@@ -67,11 +67,12 @@ func (j *judge) judgeHosts() error {
 	return nil
 }
 
-// judgeMachines judges the machines that the site creates, in any environment.
+// judgeMachines judges the machines that the site declares, in any environment.
 func (j *judge) judgeMachines(selected []*host) {
 	byName := map[string]*host{}
 	for _, h := range selected {
 		byName[h.name()] = h
+		j.judgePower(h)
 	}
 
 	for _, name := range j.scope.Machines {
@@ -90,6 +91,7 @@ func (j *judge) judgeProvisioning(h *host) bool {
 	machine, _ := state.Get[model.MachineRow](j.State, h.Row.ID) // the host is not merely defined
 	work, hasWork := state.Get[model.MachineWork](j.State, machine.ID)
 	switch {
+	case machine.Provisioning && j.judgeDisk(h):
 	case machine.Provisioning && machine.State == model.MachineError:
 		j.addHost(h, failed("the machine was not created for ", hostCommand("host timeline")), machine.Error)
 	case h.Summary.State != model.HostProvisioning:

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/fleet"
+	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -45,6 +46,9 @@ type judge struct {
 	origins   map[string]rollout.Origin // by the rollout's key
 
 	departures map[string]*agents.Departure // by host ID
+	// leaving has the IDs of the hosts whose machines an apply is going to destroy. They are not in hosts, because a
+	// broken machine must not prevent its own replacement.
+	leaving map[string]bool
 }
 
 // cause is what the hosts of a finding have in common.
@@ -88,6 +92,10 @@ func Get(caller Caller, scope model.OutcomeScope) (model.Outcome, error) {
 	readsHosts := scope.HasHosts() || scope.HostLists
 	if readsHosts || len(scope.Rollouts) > 1 {
 		state.Admit(j.State, j.OrgID)
+	}
+
+	if j.isDeployment() {
+		j.leaving = machines.LeavingHosts(j.State, j.OrgID)
 	}
 
 	j.departures = agents.Departures(j.State, model.EphemeralAgentsOf(j.OrgID))

@@ -91,7 +91,7 @@ func (j *judge) judgeProgress(
 			j.explained[h.UUID] = true
 			if j.isExcused(p, h) {
 				j.add(note(departedNote), "", fullName(h))
-			} else {
+			} else if !j.leaving[h.UUID] || j.isUnreleased(p.ID) {
 				j.add(j.blockedCause(p.ID, p.State, h), h.Reason, fullName(h))
 			}
 		}

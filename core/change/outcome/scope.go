@@ -66,7 +66,9 @@ func (j *judge) isDeployment() bool { return j.scope.Site+j.scope.Environment !=
 func (j *judge) selectHosts() (selected []*host, err error) {
 	hosts := j.Fleet.Get(j.State, j.OrgID)
 	for _, h := range hosts.All() {
-		j.hosts[h.Row.ID] = &host{Host: h, isVisible: j.Access.Read(h.Row.EnvID(), h.Row.ID)}
+		if !j.leaving[h.Row.ID] {
+			j.hosts[h.Row.ID] = &host{Host: h, isVisible: j.Access.Read(h.Row.EnvID(), h.Row.ID)}
+		}
 	}
 
 	// Only a selector from the caller is limited to the hosts that the caller may read.
@@ -87,7 +89,7 @@ func (j *judge) selectHosts() (selected []*host, err error) {
 
 	matching.SortByName()
 	for _, match := range matching.Hosts {
-		if h := j.hosts[match.Row.ID]; j.includes(h) {
+		if h := j.hosts[match.Row.ID]; h != nil && j.includes(h) {
 			h.isSelected = true
 			selected = append(selected, h)
 		}

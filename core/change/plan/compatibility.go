@@ -14,6 +14,9 @@ import (
 	"github.com/muster-hq/muster/internal/systems"
 )
 
+// unknownSystem is the error for an application that depends on the system of a host without facts.
+const unknownSystem = "the host has not reported its operating system yet"
+
 // dependsOnSystem reports whether checkCompatibility or checkPodman may refuse an application.
 func dependsOnSystem(app *model.Application) bool {
 	return len(app.Compatibility) > 0 ||
@@ -41,7 +44,7 @@ func checkCompatibility(app *model.Application, vars, facts variables) error {
 	}
 
 	if system.ID == "" {
-		return errors.New("the host has not reported its operating system yet")
+		return errors.New(unknownSystem)
 	}
 
 	if accepted, err := isAccepted(system, vars); accepted || err != nil {

@@ -220,7 +220,10 @@ func (o *HostPlan) describeTask(change *model.Change, task *model.Task) model.Pl
 		doc.ContentDrifted = expects(row, "content")
 	}
 
-	if doc.Error != "" && o.NewMachine {
+	if o.NewMachine && strings.Contains(doc.Error, unknownSystem) {
+		doc.Error = ""
+		doc.Note = "its steps are planned once the machine has reported its operating system"
+	} else if o.NewMachine && doc.Error != "" {
 		doc.Note = o.unknownProperties()
 	}
 

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/change/siterecord"
+	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
@@ -238,6 +239,11 @@ func (p *Repairs) addHost(id string, canceled []*model.UnreleasedRow) {
 	_, isBehind := state.Get[model.NotAppliedRow](p.State, id)
 	hasTrouble := len(failed)+len(drift)+len(canceled) > 0
 	if (!hasTrouble && !isBehind) || !delivery.HasMachine(p.State, id) {
+		return
+	}
+
+	// A repair that fails again would keep an apply from replacing the broken machine.
+	if machine, ok := state.Get[model.MachineRow](p.State, id); ok && machines.IsBeingDestroyed(p.State, machine.ID) {
 		return
 	}
 

@@ -1,8 +1,6 @@
 package machines
 
 import (
-	"errors"
-
 	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -199,12 +197,21 @@ func AbandonMachine(tx *state.Tx, orgID, id string) error {
 			work.Name)
 	}
 
-	state.Delete[model.MachineWork](tx, id)
-	if machine := machineOfWork(tx, work); machine != nil && !machine.Gone {
-		machine.Error = ""
-		err = putMachine(tx, machine)
+	return callOff(tx, work, "the machine was left on its platform"+notify.AskedBy(tx))
+}
+
+// callOff ends a destruction without destroying the machine, and writes reason to the timeline.
+func callOff(tx *state.Tx, work *model.MachineWork, reason string) error {
+	state.Delete[model.MachineWork](tx, work.MachineID)
+	if err := endStage(tx, work, model.StepCanceled, reason); err != nil {
+		return err
 	}
 
-	return errors.Join(err,
-		endStage(tx, work, model.StepCanceled, "the machine was left on its platform"+notify.AskedBy(tx)))
+	machine := machineOfWork(tx, work)
+	if machine == nil || machine.Gone {
+		return nil
+	}
+
+	machine.Error = ""
+	return putMachine(tx, machine)
 }

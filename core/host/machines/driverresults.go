@@ -205,6 +205,11 @@ func continueWork(tx *state.Tx, work *model.MachineWork, machine *model.MachineR
 		work.Since = tx.Now()
 	}
 
+	// From here on, the machine has a complete disk, which a retry keeps.
+	if work.Do == model.ActionCreate && next != model.StepCall && work.BuiltFrom == "" {
+		work.BuiltFrom = sourceDigest(tx.Untracked(), work)
+	}
+
 	work.Step = next
 	work.Error = ""
 	work.Attempts = 0

@@ -45,15 +45,28 @@ func Effects(
 			effect.Effect = "forget its machine, and leave it running"
 		}
 
-		if AwaitsRelease(tx, work) {
-			effect.Effect += ", once the other hosts have this change"
-		}
-
+		effect.Effect += timingText(tx, work)
 		effects = append(effects, effect)
 	}
 
 	slices.SortFunc(effects, func(a, b model.PlanMachine) int { return cmp.Compare(a.Host, b.Host) })
 	return effects
+}
+
+// timingText returns the end of a sentence about work, which says what it has to wait for.
+func timingText(tx *state.Tx, work *model.MachineWork) (text string) {
+	if IsRebuilt(tx, work.HostID) && !work.ErasesServer {
+		text = ", after destroying its present machine and disks"
+	}
+
+	switch {
+	case AwaitsRelease(tx, work):
+		text += ", once the other hosts have this change"
+	case work.IsPostponed():
+		text += ", once the rest of the site is applied"
+	}
+
+	return text
 }
 
 // requestedWork returns what a transaction asks drivers to do, now or later, by host ID.
@@ -66,7 +79,13 @@ func requestedWork(tx *state.Tx) map[string]*model.MachineWork {
 	}
 
 	for _, change := range state.Changed[model.MachineWork](tx) {
-		if work := change.New; work != nil && work.Blocks() && work.Do != model.ActionAttach {
+		work := change.New
+		if work == nil || !work.Blocks() || work.Do == model.ActionAttach {
+			continue
+		}
+
+		// The creation stands for both halves of a rebuild.
+		if byHost[work.HostID] == nil || work.Do != model.ActionDestroy {
 			byHost[work.HostID] = work
 		}
 	}

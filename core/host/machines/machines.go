@@ -172,9 +172,12 @@ func beginProvisioning(
 	}
 
 	class := platform.Document.Driver.ClassName
-	if _, ok := driver(class); !ok {
+	info, ok := driver(class)
+	if !ok {
 		return errNoDriver(platform)
 	}
+
+	work.ErasesServer = info.Physical && work.Do == model.ActionCreate
 
 	agentless, err := instances.CheckAgentSetting(tx, host)
 	if err != nil {
@@ -250,6 +253,7 @@ func beginWork(
 
 	// The mark identifies this attempt, so that a late driver result for earlier work is ignored.
 	work.Mark = model.NewID()
+	work.Epoch = tx.Epoch()
 	work.Begun = tx.Now()
 	work.Actor = tx.Actor()
 	if work.Do == model.ActionCleanUp {
@@ -295,6 +299,11 @@ func provisionAgain(tx *state.Tx, h *model.HostRow, i *model.MachineRow) error {
 // retryWork restarts work because a user asked for it. Unlike restartWork, it also allows an unfinished installation to
 // run again.
 func retryWork(tx *state.Tx, w *model.MachineWork) error {
+	// Other work keeps its epoch, because a retry doesn't reveal what has happened since the backup: see NeverEnrolled.
+	if IsRevoked(tx, w) {
+		w.Epoch = tx.Epoch()
+	}
+
 	if w.Failed {
 		w.Retries++
 		endQuestion(w)

@@ -71,7 +71,7 @@ func errAddressTaken(mac string) error {
 // from the network.
 func AwaitedBoot(r state.Reader, i *model.MachineRow) (*model.MachineWork, bool) {
 	w, ok := state.Get[model.MachineWork](r, i.ID)
-	if !ok || !i.Provisioning {
+	if !ok || !i.Provisioning || IsRevoked(r, w) {
 		return w, false
 	}
 

@@ -308,6 +308,10 @@ func TestFakeRedfishGetsTheBootModeOnlyIfItRequiresIt(t *testing.T) {
 		s := &redfishSession{redfish: redfish{host: "bmc1", path: systemsPath + "/1"}}
 		s.system.Boot.Mode = c.current
 		s.http = roundTripper(func(r *http.Request) (*http.Response, error) {
+			if r.Method == http.MethodGet {
+				return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader("{}"))}, nil
+			}
+
 			body, err := io.ReadAll(r.Body)
 			if strings.Contains(string(body), "BootSourceOverrideMode") != c.needsMode {
 				return &http.Response{StatusCode: http.StatusBadRequest, Body: http.NoBody}, err
@@ -318,6 +322,31 @@ func TestFakeRedfishGetsTheBootModeOnlyIfItRequiresIt(t *testing.T) {
 
 		if err := errors.Join(s.setBoot(t.Context(), Network, "uefi"), s.setBoot(t.Context(), Disk, "")); err != nil {
 			t.Errorf("the mode is %s: %v", name, err)
+		}
+	}
+}
+
+func TestFakeRedfishThatFallsBackToLegacyBootKeepsUEFI(t *testing.T) {
+	t.Parallel()
+	for firmware, isIndirect := range map[string]bool{"": false, "uefi": true} {
+		fake := bmctest.NewFakeRedfish(t)
+		fake.Update(func(m *bmctest.Machine) {
+			m.Mode = "UEFI"
+			m.DefaultMode = "Legacy"
+			m.Indirect = isIndirect
+		})
+
+		b := open(t, fake.Settings())
+		for device, target := range map[Device]string{Network: "Pxe", Disk: "Hdd"} {
+			must(t, b.SetBoot(t.Context(), device, firmware))
+			if m := fake.Machine(); m.Mode != "UEFI" || m.Target != target {
+				t.Fatalf("the override is %s in mode %s, want %s in mode UEFI", m.Target, m.Mode, target)
+			}
+		}
+
+		fake.Update(func(m *bmctest.Machine) { m.ForcedMode = "Legacy" })
+		if err := b.SetBoot(t.Context(), Network, firmware); !drivers.IsFinal(err) {
+			t.Errorf("got %v from a BMC that stays in legacy mode, want a final error", err)
 		}
 	}
 }

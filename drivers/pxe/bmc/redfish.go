@@ -486,7 +486,50 @@ func (s *redfishSession) setBoot(ctx context.Context, d Device, firmware string)
 		err = s.patchInAnyForm(ctx, resources, boot)
 	}
 
-	return err
+	if err != nil || s.system.Boot.Mode == "" || boot["BootSourceOverrideMode"] != "" {
+		return err
+	}
+
+	return s.keepBootMode(ctx, resources, boot)
+}
+
+// keepBootMode reads back an override that was written without a mode, and restores the system's mode if it has
+// changed. Some controllers then fall back to legacy boot.
+func (s *redfishSession) keepBootMode(ctx context.Context, resources []resource, boot map[string]string) error {
+	mode, err := s.readBootMode(ctx, resources)
+	if err != nil || mode == s.system.Boot.Mode {
+		return err
+	}
+
+	boot["BootSourceOverrideMode"] = s.system.Boot.Mode
+	if err := s.patchAny(ctx, resources, boot); err != nil {
+		return err
+	}
+
+	mode, err = s.readBootMode(ctx, resources)
+	if err != nil || mode == s.system.Boot.Mode {
+		return err
+	}
+
+	return drivers.Final(fmt.Errorf("the BMC has switched from %.20s to %.20s boot, and doesn't switch back: "+
+		"correct the boot mode in the BMC", s.system.Boot.Mode, mode))
+}
+
+// readBootMode returns the mode in the first resource that has one, or else the mode from the start of the session. It
+// updates the ETags in resources.
+func (s *redfishSession) readBootMode(ctx context.Context, resources []resource) (mode string, _ error) {
+	for i, target := range resources {
+		var current system
+		header, err := s.send(ctx, http.MethodGet, target.path, nil, &current)
+		if err != nil {
+			return "", err
+		}
+
+		resources[i].etag = cmp.Or(header.Get("ETag"), current.ETag)
+		mode = cmp.Or(mode, current.Boot.Mode)
+	}
+
+	return cmp.Or(mode, s.system.Boot.Mode), nil
 }
 
 // patchInAnyForm is like patchAny, but repeats a refused request with the current mode. Some controllers require the

@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -41,9 +40,11 @@ A site owns the objects, fields and settings that it declares. When you remove o
 the next apply deletes it. The plan first lists the applications that it uninstalls and the secrets
 that it deletes. If another site owns an object, pass --take-over.
 
-For a host with "machine: true", the command creates the machine and waits until it is ready. If you
-remove that key or the host, pass --destroy HOST to destroy the machine. Without that flag, the
-machine stays and the exit status is 4. A site never deletes a host with any other machine.
+For a host with "machine: true", the command creates the machine and waits until it is ready. It
+erases a disk only if you pass --destroy HOST: to destroy a machine that the site no longer declares,
+to install a physical server, or to rebuild a machine whose agent never enrolled. Without that flag,
+it applies the rest and exits with status 4. Machines that have left the site are destroyed last, and
+only if the rest has succeeded. A site never deletes a host with any other machine.
 
 The server records the Git commit with its author and subject. It refuses a checkout that doesn't
 contain the site's last applied commit, because applying it would undo that commit. Outside Git, the
@@ -99,10 +100,8 @@ func applyDirectory(s *session) error {
 		return err
 	}
 
-	if hosts := c.plan.Site.Undestroyed; len(hosts) > 0 && !s.on("dry-run") {
-		s.unfinished = &statusError{status: exitWaitOver, err: fmt.Errorf(
-			"the site no longer declares the machine of %s, which was not destroyed: apply again with --destroy %s",
-			someHosts(hosts), model.ShellWord(strings.Join(hosts, ",")))}
+	if unnamed := unnamedDisksError(c.plan.Site); unnamed != nil && !s.on("dry-run") {
+		s.unfinished = unnamed
 	} else if c.plan.Site.HasPostponed {
 		err = deletePostponed(s, dir)
 	}
@@ -284,12 +283,7 @@ func confirmSite(s *session, c *comparison) (planID string, err error) {
 // firstFailure describes the first step of a plan that is known to fail, or returns "".
 func firstFailure(p *model.Plan) string {
 	// A machine that doesn't exist yet has no facts, so a step that fails without them may still work.
-	isExisting := func(host string) bool {
-		return !slices.ContainsFunc(p.Machines, func(m model.PlanMachine) bool {
-			return m.Host == host && m.Action == model.ActionCreate
-		})
-	}
-
+	isExisting := func(host string) bool { return !createsMachine(p, host) }
 	for _, g := range p.Groups {
 		if !slices.ContainsFunc(g.Hosts, isExisting) {
 			continue

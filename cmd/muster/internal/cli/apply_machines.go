@@ -3,6 +3,8 @@ package cli
 import (
 	"cmp"
 	"context"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -37,7 +39,13 @@ func deletePostponed(s *session, dir string) error {
 	r := s.newReport()
 	err := s.waitShownBy("muster machine list --operations", func(ctx context.Context) error {
 		defer r.line.clear()
-		return s.waitForDestructions(ctx, r)
+		err := s.waitForDestructions(ctx, r)
+		if err != nil && ctx.Err() == nil {
+			// The outcome says why a destruction was called off.
+			return cmp.Or(s.waitForOutcome(ctx, r), err)
+		}
+
+		return err
 	})
 	if err != nil {
 		return err
@@ -59,7 +67,7 @@ func (s *session) waitForDestructions(ctx context.Context, r *report) (first err
 	for _, m := range s.destroyed {
 		name := m.Environment + "/" + m.Host
 		host := map[string]string{"org": s.org, "env": m.Environment, "host": m.Host}
-		r.showProgress(name + ": destroying its machine")
+		r.showProgress(name + ": waiting for the destruction of its machine")
 		outcome, err := s.waitForDestruction(ctx, host, m.MachineID)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -74,4 +82,82 @@ func (s *session) waitForDestructions(ctx context.Context, r *report) (first err
 	}
 
 	return first
+}
+
+// unnamedDisksError returns the result of an apply that lacks --destroy for some hosts, or nil.
+func unnamedDisksError(compared *model.SiteComparison) error {
+	names := model.ShellWord(strings.Join(slices.Concat(compared.Unerased, compared.Undestroyed), ","))
+	var reasons []string
+	if hosts := compared.Unerased; len(hosts) > 0 {
+		reasons = append(reasons, "the server of "+someHosts(hosts)+" was not installed, because that erases its disk")
+	}
+
+	if hosts := compared.Undestroyed; len(hosts) > 0 {
+		reasons = append(reasons, "the site no longer declares the machine of "+someHosts(hosts)+", which was not destroyed")
+	}
+
+	if len(reasons) == 0 {
+		return nil
+	}
+
+	return unfinishedf("%s: if you don't need the data, apply again with --destroy %s", strings.Join(reasons, "; "), names)
+}
+
+// createsMachine reports whether a plan creates the machine of a host, which is named as ENVIRONMENT/HOST.
+func createsMachine(p *model.Plan, host string) bool {
+	return slices.ContainsFunc(p.Machines, func(m model.PlanMachine) bool {
+		return m.Host == host && m.Action == model.ActionCreate
+	})
+}
+
+// withBriefMachines returns a site's plan with one line for each new machine, which names its applications. Their steps
+// are only a guess until the machine has reported its facts.
+func withBriefMachines(p model.Plan) *model.Plan {
+	applications := map[string][]string{}
+	var groups []model.PlanGroup
+	for _, group := range p.Groups {
+		var existing []string
+		for _, host := range group.Hosts {
+			if createsMachine(&p, host) {
+				applications[host] = applicationsIn(group.Changes)
+			} else {
+				existing = append(existing, host)
+			}
+		}
+
+		if len(existing) > 0 {
+			group.Hosts = existing
+			groups = append(groups, group)
+		}
+	}
+
+	p.Groups = groups
+	p.Machines = slices.Clone(p.Machines)
+	for i, machine := range p.Machines {
+		if names := applications[machine.Host]; len(names) > 0 {
+			p.Machines[i].Effect += "; then install " + strings.Join(names, ", ")
+		}
+	}
+
+	// The files for the platform don't depend on facts, so their errors are certain.
+	p.Hosts = slices.Clone(p.Hosts)
+	for i, host := range p.Hosts {
+		p.Hosts[i].Machine = slices.DeleteFunc(slices.Clone(host.Machine), func(t model.PlanTask) bool {
+			return t.Error == ""
+		})
+	}
+
+	return &p
+}
+
+func applicationsIn(changes []model.PlanChange) (names []string) {
+	for _, change := range changes {
+		for _, task := range change.Tasks {
+			if task.Application != "" && !slices.Contains(names, task.Application) {
+				names = append(names, task.Application)
+			}
+		}
+	}
+
+	return names
 }

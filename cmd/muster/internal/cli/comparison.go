@@ -28,7 +28,7 @@ func siteFlags(f *pflag.FlagSet) {
 	f.StringSlice("only", nil,
 		"include only the objects at or below this `PATH`, such as applications/web; may be repeated")
 	f.StringSlice("destroy", nil,
-		"allow destroying the machine of this `HOST`, which the site no longer declares; may be repeated")
+		"allow erasing the disk of this `HOST`, to destroy, install or rebuild its machine; may be repeated")
 	f.Bool("no-repair", false, "deliver only the changes: don't retry failures, continue rollouts or restore drift")
 	f.Bool("take-over", false, "take ownership of objects and settings that another site owns")
 	f.IntSlice("override", nil, "allow the site to bring back this canceled or reverted `REVISION`; may be repeated")

@@ -156,7 +156,7 @@ func (c *comparison) hostsText() string {
 	var b strings.Builder
 	switch {
 	case c.hasWork() && c.plan.DryRun:
-		writePlanHosts(&b, c.plan)
+		writePlanHosts(&b, withBriefMachines(*c.plan))
 		return "\n" + b.String()
 	case c.hasWork() && c.plan.Untried != "":
 		return "\n" + output.OneLine(c.plan.Untried) + "\n" + leftAloneText(c.plan)

@@ -171,6 +171,30 @@ func (manualMachines) Driver(string) (machines.DriverInfo, bool) {
 	return machines.DriverInfo{Name: "FreeDriver"}, true
 }
 
+// rackMachines has a driver that installs physical servers.
+type rackMachines struct{ manualMachines }
+
+func (rackMachines) Driver(string) (machines.DriverInfo, bool) {
+	return machines.DriverInfo{Name: "Rack", Physical: true}, true
+}
+
+func TestServerIsInstalledOnlyWithDestroy(t *testing.T) {
+	t.Parallel()
+	sh := newShellWith(t, nil, func(cfg *api.Config, _ string) { cfg.Machines = rackMachines{} })
+	e := sh.writeSite("muster.yaml", strings.Split(shopFile, "hosts:")[0],
+		"platforms.yaml", "rack: {driver: {className: org.example.Rack}}",
+		"hosts.yaml", "Dev/db1: {machine: true, platform: rack, applications: [nginx]}")
+	for _, flags := range []string{"", " --only environments"} {
+		e.expect("apply "+e.folder+" --timeout 5s"+flags, exitWaitOver, "apply again with --destroy 'Dev/db1'")
+	}
+
+	e.expectGreeting("hello")
+	e.prints("plan --detailed-exitcode "+e.folder, exitDifferences, "its server may be in use")
+	e.prints("plan --destroy db1 "+e.folder, exitDone, "when it boots from the network; then install nginx\n")
+	e.prints("machine provision Dev/db1 --dry-run", exitDone, "planned once the machine has reported")
+	e.prints("apply --detach --destroy db1 "+e.folder, exitDone, "machine Dev/db1 is being created")
+}
+
 func TestMachineStaysWithoutDestroy(t *testing.T) {
 	t.Parallel()
 	sh := newShellWith(t, nil, func(cfg *api.Config, _ string) { cfg.Machines = manualMachines{} })

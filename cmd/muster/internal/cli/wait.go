@@ -127,10 +127,15 @@ func (s *session) expectIfUnchanged(op client.Op, before editable) {
 func (s *session) waitForHosts() error {
 	r := s.newReport()
 	err := s.waitUntil(func(ctx context.Context) error {
-		// This comes first, because it changes host lists.
+		// The server destroys machines last, so show the progress of the rest. Only the second outcome counts, because a
+		// destruction changes other hosts.
+		if len(s.destroyed) > 0 {
+			_ = s.waitForOutcome(ctx, r)
+		}
+
 		destructionErr := s.waitForDestructions(ctx, r)
 		outcomeErr := s.waitForOutcome(ctx, r)
-		if err := cmp.Or(destructionErr, outcomeErr); err != nil {
+		if err := cmp.Or(outcomeErr, destructionErr); err != nil {
 			return err
 		}
 

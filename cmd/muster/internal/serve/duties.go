@@ -358,6 +358,7 @@ func (d *duties) provision(ctx context.Context, lead *cluster.Lead, n *cluster.N
 		Term:          lead.Term,
 		Store:         leaderStore{lead, n},
 		DriverQueries: d.queries(n),
+		Fleet:         &d.fleet,
 		ConsoleTail: func(machineID string) string {
 			if recorder := d.consoles.Load(); recorder != nil {
 				return recorder.Tail(machineID)

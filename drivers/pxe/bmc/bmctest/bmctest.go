@@ -3,6 +3,7 @@
 package bmctest
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
@@ -48,6 +49,8 @@ type Machine struct {
 	Indirect bool
 	// LacksRestart makes the BMC advertise no forced restart, as some versions of iDRAC 8 do.
 	LacksRestart bool
+	// DefaultMode is the mode after an override that has none. ForcedMode is the mode after any override.
+	DefaultMode, ForcedMode string
 	// Status, if not 0, is the HTTP status of every response.
 	Status int
 	// CutAfter, unless it is 0, counts requests down. The last one takes effect, and its connection is closed without a
@@ -164,10 +167,7 @@ func (f *FakeRedfish) respond(r *http.Request) (status int, body string) {
 	case r.Method == http.MethodPatch:
 		m.Target = doc.Boot.BootSourceOverrideTarget
 		m.Override = doc.Boot.BootSourceOverrideEnabled
-		if doc.Boot.BootSourceOverrideMode != "" {
-			m.Mode = doc.Boot.BootSourceOverrideMode
-		}
-
+		m.Mode = cmp.Or(m.ForcedMode, doc.Boot.BootSourceOverrideMode, m.DefaultMode, m.Mode)
 		f.version++
 		return http.StatusNoContent, ""
 	case request == "POST "+resetPath:
