@@ -3894,6 +3894,20 @@ func (c *Client) ListSites(ctx context.Context, org string, opts ...Option) ([]m
 	return items[model.Site](ctx, c.request("sites.list", "", opts, org))
 }
 
+// ListSiteProblems returns the sites whose latest apply was refused, has failed or is blocked.
+//
+//	GET /organizations/{org}/site-problems
+func (c *Client) ListSiteProblems(ctx context.Context, org string, opts ...Option) ([]model.SiteProblem, error) {
+	return items[model.SiteProblem](ctx, c.request("sites.problems.list", "", opts, org))
+}
+
+// ReportApply records how an apply of a site has ended. Repeating a report changes nothing.
+//
+//	POST /organizations/{org}/site-problems/_report
+func (c *Client) ReportApply(ctx context.Context, org string, body model.ApplyReport, opts ...Option) error {
+	return c.request("sites.report", "", opts, org).json(body).run(ctx)
+}
+
 // GetOutcome returns whether hosts have a change: running, succeeded, failed or blocked, with the reasons.
 //
 //	GET /organizations/{org}/outcome
