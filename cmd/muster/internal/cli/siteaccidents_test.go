@@ -147,10 +147,10 @@ func TestPlanOfAPromotionStartsWithItsRemovals(t *testing.T) {
 	e, hosts, _ := stagedShop(t)
 	e.file("site/applications/extra.yaml", "files: [{path: /x, content: x}]")
 	e.file("site/roles.yaml", "all: {hosts: '*', applications: [extra], settings: {"+generatedToken+"}}")
-	e.expectWhile(hosts.Settle, "apply "+e.folder, exitDone)
-	e.expectWhile(hosts.Settle, "promote Alpha --yes", exitDone)
+	e.expectWhile(hosts.Settle, "apply "+e.folder, exitDone, "")
+	e.expectWhile(hosts.Settle, "promote Alpha --yes", exitDone, "")
 	e.file("site/roles.yaml", "{}")
-	e.expectWhile(hosts.Settle, "apply "+e.folder, exitDone)
+	e.expectWhile(hosts.Settle, "apply "+e.folder, exitDone, "")
 
 	const want = "This uninstalls extra from Alpha/h00, Alpha/h01.\nThis deletes the secret roles/all/settings/token.\n"
 	if _, plan, _ := e.run("promote Alpha --yes --detach"); !strings.HasPrefix(plan, want) {
