@@ -70,6 +70,14 @@ func (g gatedSite) enrollMachine(name string) {
 	g.SetOnline(name, true)
 }
 
+// reportState records the state in which the platform has seen a host's machine.
+func (g gatedSite) reportState(name string, status model.MachineState) {
+	seen := g.machineOf(name)
+	g.Do(func(tx *state.Tx) error {
+		return machines.RecordMachineStatus(tx, seen, machines.MachineStatus{State: status})
+	})
+}
+
 // bootsInstaller lets the driver of physical servers do its work, and reports whether the server would now be erased
 // if it booted from the network.
 func (g gatedSite) bootsInstaller() bool {
@@ -136,8 +144,8 @@ func TestApplyRedirectsOrRepeatsAnInstallationOnlyByName(t *testing.T) {
 	g := newGatedSite(t, 0, `{}`, withMachines)
 	g.write("POST", siteApply, erasing("vm", createRack, createServer, provisionVM))
 	otherServer := `{"method": "POST", "path": "` + siteVM + `/settings/", "body": {"key": "mac_address", "value": "b"}}`
-	g.ask("admin", "POST", siteApply, siteWrites(otherServer), 409, "may belong to another server")
-	g.write("POST", siteApply, erasing("vm", otherServer))
+	g.ask("admin", "POST", siteApply, siteWrites(createRack, otherServer), 409, "may belong to another server")
+	g.write("POST", siteApply, erasing("vm", createRack, otherServer))
 
 	g.answerDriver(machines.DriverResult{Error: "timeout", Final: true})
 	g.ask("ann", "GET", siteOutcome, "", 200, `"state":"blocked"`)
@@ -243,9 +251,14 @@ func TestReplacedMachineIsDestroyedOnlyIfTheRestSucceeds(t *testing.T) {
 			after:       succeed,
 			isDestroyed: true,
 		},
-		"new host is offline": {after: func(g gatedSite) {
+		"new machine is off": {after: func(g gatedSite) {
+			succeed(g)
+			g.reportState("next", model.MachineStopped)
+		}},
+		"new host stays offline": {after: func(g gatedSite) {
 			g.enrollMachine("next")
 			g.SetOnline("next", false)
+			g.Advance(25 * time.Hour)
 		}},
 		"restore": {after: func(g gatedSite) {
 			succeed(g)
@@ -291,10 +304,7 @@ func TestSiteIsBlockedWhileItsMachineDoesNotRun(t *testing.T) {
 		model.MachinePaused:  "muster machine resume",
 		model.MachineRunning: `"state":"succeeded"`,
 	} {
-		seen := g.machineOf("vm")
-		g.Do(func(tx *state.Tx) error {
-			return machines.RecordMachineStatus(tx, seen, machines.MachineStatus{State: status})
-		})
+		g.reportState("vm", status)
 		g.ask("ann", "GET", siteOutcome, "", 200, want)
 		g.ask("ann", "GET", siteOutcome+"&only=applications", "", 200, `"state":"succeeded"`)
 	}

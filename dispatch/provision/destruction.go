@@ -16,6 +16,9 @@ import (
 // for a person instead would destroy the machine by surprise, long after the command has ended.
 const maxBlockedChecks = 5
 
+// maxPostponement limits the wait for an apply that never ends, for example because a new host has gone silent.
+const maxPostponement = 24 * time.Hour
+
 // checkBackoffFactor is how much longer than a check the pause after it is at least. A check may read every host.
 const checkBackoffFactor = 20
 
@@ -27,7 +30,13 @@ func (j *job) checkPostponed(ctx context.Context, work *model.MachineWork) {
 		check = checkUnlisting
 	}
 
-	switch next, obstacle := check(j.cfg.Store.Local(), work); {
+	view := j.cfg.Store.Local()
+	next, obstacle := check(view, work)
+	if view.Now().Sub(work.Begun) > maxPostponement {
+		obstacle = "the apply has not finished within a day"
+	}
+
+	switch {
 	case obstacle != "":
 		j.commit(ctx, func(tx *state.Tx) error { return machines.CallOffDestruction(tx, j.id, j.mark, obstacle) })
 	case next != work.Step:

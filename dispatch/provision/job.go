@@ -92,7 +92,8 @@ func (j *job) hasNewInputs(r state.Reader, w *model.MachineWork) bool {
 	}
 
 	// Any apply can change a setting, and the server may have gone into service since the work failed.
-	if (w.Failed && w.ErasesServer) || machines.IsRevoked(r, w) {
+	wouldInstall := w.ErasesServer && w.Installer != "done"
+	if (w.Failed && wouldInstall) || machines.IsRevoked(r, w) {
 		return false
 	}
 
