@@ -52,7 +52,8 @@ func recordEditNotes(tx *state.Tx, c *model.Change) error {
 
 // overwrites reports whether a task sets or removes the resource of a waiver.
 func overwrites(task *model.Task, w *model.WaiverRow) bool {
-	isWrite := task.Verb == plan.VerbApply || task.Verb == plan.VerbRelease
+	// If another application has the waiver, it still declares the resource.
+	isWrite := task.Verb == plan.VerbApply || (task.Verb == plan.VerbRelease && task.AppID == w.AppID)
 	return isWrite && task.Type == w.Type && resourceID(task.Type, task.Resource) == w.Resource
 }
 

@@ -133,6 +133,7 @@ func TestWaiverFollowsItsResourceIntoAnotherApplication(t *testing.T) {
 	s := newSite(t)
 	s.App(`{"name": "proxy", "packages": [{"name": "nginx"}]}`)
 	s.Do(s.Install(s.IDs["h00"], "proxy"))
+	s.Settle()
 	s.report("packages/nginx", `{"installed": false}`)
 	s.Do(s.waive(model.HostAction{Resource: "packages/nginx", For: "1h", Reason: "r"}))
 	s.Report("h00", "proxy", "packages/nginx", `{"installed": false}`, model.Correction{})

@@ -41,7 +41,10 @@ func (sh *shell) writesNothing(line string, status int) {
 // rowsWithoutReports returns all rows except the ones that the report of an apply writes.
 func (sh *shell) rowsWithoutReports() string {
 	sh.t.Helper()
-	ignored := []string{new(model.SiteProblemRow).Table(), new(model.RequestRow).Table(), new(model.RequestMark).Table()}
+	ignored := []string{
+		new(model.SiteProblemRow).Table(), new(model.RequestRow).Table(), new(model.RequestMark).Table(), "_log", "_events",
+	}
+
 	var rows strings.Builder
 	err := state.Rows(sh.db.Local(), func(row state.RawRow) error {
 		if !slices.Contains(ignored, row.Table) {
@@ -181,8 +184,8 @@ func TestSiteProblemsRequirePermissionsAndHideSecrets(t *testing.T) {
 	stranger := e.newUser("eve", "admin --org other")
 	stranger.env["MUSTER_ORG"] = "other"
 	stranger.expectSiteProblem()
-	stranger.expect("api GET"+path, exitFailed, "not found")
-	stranger.expect(report+" --field state=succeeded", exitFailed, "not found")
+	stranger.expect("api GET"+path, exitFailed, "no organization")
+	stranger.expect(report+" --field state=succeeded", exitFailed, "no organization")
 	stranger.ok(strings.Replace(report, "acme", "other", 1) + " --field state=succeeded")
 	e.expectSiteProblem("shop  failed")
 }

@@ -40,6 +40,7 @@ func uncovered() map[string]string {
 		"sites.apply":                       "needs a site directory: TestSiteIsOneRolloutWithOneChangePerHost",
 		"organizations.usage.list":          "for those who may not read /usage/: TestAdministratorOfAnOrganizationListsOnlyItsUsage",
 		"sites.report":                      "needs a site directory: TestStatusShowsFailedAndBlockedApplies",
+		"sites.problems.list":               "muster status asks for it",
 		"sites.list":                        "muster plan and muster apply ask for it",
 		"host.drift.resource.reapply":       "muster drift reapply asks for it as host.drift.reapply",
 		"host.machine.timeline.show":        "used by muster machine provision",

@@ -139,7 +139,7 @@ func TestApplyRefusesALockedVersionThatNobodyHas(t *testing.T) {
 	e.ok("app edit node-exporter --upload defaults=" + e.file("defaults", "mine") + " --detach")
 	e.file("site/muster.lock", "node-exporter: {digest: "+digest+", muster: 0.1.0}")
 	e.refuses("", exitConflict, "use Muster 0.1.0")
-	e.file("site/muster.lock", "")
+	e.file("site/muster.lock", "{}")
 	e.refuses("", exitConflict, "no unedited copy")
 
 	for text, says := range map[string]string{

@@ -251,7 +251,7 @@ func TestApplyDeletesOnlyWhatTheSiteOwns(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 1)
 	e.env["WORD"] = "planted"
-	e.writeSite("applications/old.yaml", "", "jobs.yaml", "", "muster.yaml",
+	e.writeSite("applications/old.yaml", "{}", "jobs.yaml", "", "muster.yaml",
 		strings.Replace(shopFile, "environments:\n",
 			"  word: !env WORD\n  key: !file ../key\nenvironments:\n  Old:\n  Used:\n", 1)+
 			"    settings: {own: 1}\n  Old/spare:\n")

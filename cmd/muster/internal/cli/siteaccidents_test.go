@@ -126,7 +126,7 @@ func TestEmptyOrUnmergedFileIsInvalid(t *testing.T) {
 		files []string
 	}{
 		{"roles.yaml:1: the file is empty", []string{"roles.yaml", ""}},
-		{"settings.yaml:1: the file is empty", []string{"settings.yaml", "# only a comment\n---\n"}},
+		{"workflows.yaml:1: the file is empty", []string{"workflows.yaml", "# only a comment\n---\n"}},
 		{"web.yaml:1: the file is empty", []string{"applications/web.yaml", "\n"}},
 		{"web.yaml:1: the file is empty", []string{"roles/web.yaml", "null\n"}},
 		{"muster.yaml:1: the file is empty", []string{"muster.yaml", ""}},

@@ -14,7 +14,7 @@ import (
 
 func TestApplyRemovesWhatItsPlanShows(t *testing.T) {
 	t.Parallel()
-	e, hosts := shop(t, 1, "roles.yaml", "all: {hosts: '*', settings: {greeting: bad}}", "applications/old.yaml", "")
+	e, hosts := shop(t, 1, "roles.yaml", "all: {hosts: '*', settings: {greeting: bad}}", "applications/old.yaml", "{}")
 	hosts.Settle()
 	e.edit("roles.yaml", ", settings: {greeting: bad}", "")
 	e.remove("applications/old.yaml")

@@ -58,7 +58,7 @@ func TestLargeSiteAppliesAndIsPrunedAtOnce(t *testing.T) {
 	}
 
 	e.unchanged()
-	e.remove("roles.yaml")
+	e.file("site/roles.yaml", "{}")
 	for i := range 10 {
 		e.remove(fmt.Sprintf("applications/own%d.yaml", i))
 	}

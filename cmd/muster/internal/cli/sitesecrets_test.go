@@ -75,7 +75,7 @@ hosts:
 		strings.NewReplacer("sim:", "sin:", "sim,", "sin,").Replace(correct),
 		"roles: {}",
 	} {
-		t.Log(mistake)
+		t.Logf("%q", mistake)
 		want := map[string]string{}
 		for _, key := range keys {
 			e.ok("secret set --generate --detach " + key)

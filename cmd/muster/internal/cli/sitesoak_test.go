@@ -1,13 +1,16 @@
 package cli
 
 import (
-	"io"
-	"strings"
+	"context"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/sleep"
 )
 
 // expectSoaks runs a command, and checks how many soaks of ten minutes its rollout takes.
@@ -84,32 +87,32 @@ func TestFailureDuringTheSoakOfAnEnvironmentStopsTheRollout(t *testing.T) {
 	e.expectSoaks(hosts, "apply "+e.folder, 2)
 }
 
-func TestOnlyAnExplicitTimeoutEndsTheWaitForASoak(t *testing.T) {
+func TestTimeoutDuringASoakIsNoProblemOfTheSite(t *testing.T) {
 	t.Parallel()
 	e, hosts := soakingShop(t, 1)
-	e.edit("muster.yaml", "10m", "6s")
 	e.ok("apply --detach " + e.folder)
 	hosts.Settle()
 	e.expect("apply --timeout 1s "+e.folder, exitWaitOver, "not done after 1s")
 	e.expectSiteProblem()
+}
 
-	args := strings.Fields("apply --yes " + e.folder)
-	root := RootFor(args, "dev", func(name string) string { return e.env[name] })
-	root.SetOut(io.Discard)
-	root.SetErr(io.Discard)
-	cmd, _, err := root.Find(args)
-	hosts.Must(err)
-	hosts.Must(cmd.Flags().Lookup("timeout").Value.Set("3s")) // this changes the default
+func TestSoakRestartsOnlyTheDefaultTimeout(t *testing.T) {
+	for _, isExplicit := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &session{ctx: t.Context(), cmd: &cobra.Command{}}
+			s.cmd.Flags().Duration("timeout", time.Minute, "")
+			s.cmd.Flags().Lookup("timeout").Changed = isExplicit
+			soak := func(ctx context.Context) error {
+				for i := 0; i < 100 && sleep.For(ctx, time.Second); i++ {
+					s.restartTimeout()
+				}
 
-	done := make(chan error, 1)
-	go func() { done <- run(t.Context(), root, args) }()
-	for {
-		select {
-		case err := <-done:
-			hosts.Must(err)
-			return
-		case <-time.After(pollInterval):
-			hosts.Settle()
-		}
+				return context.Cause(ctx)
+			}
+
+			if err := s.waitUntil(soak, func() string { return "" }); (err != nil) != isExplicit {
+				t.Errorf("with --timeout passed = %t, the wait has ended with %v", isExplicit, err)
+			}
+		})
 	}
 }
