@@ -65,6 +65,22 @@ func TestSparedHostDoesNotVouchForAPromotion(t *testing.T) {
 	}
 }
 
+func TestHostWithAnotherValueDoesNotVouchForAPromotion(t *testing.T) {
+	for name, exception := range map[string]request{
+		"host setting": apply(set(staging+"/hosts/s2", "v", "own")),
+		"role setting": apply(createRole("old", "name:s2", "web"), set(rolePath("old"), "v", "own")),
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newStagedShop(t)
+			s.addHost("Staging", "s2", "web")
+			s.do(exception)
+			s.do(apply(set(org, "v", bad), set(org, "w", "w2")))
+			s.do(apply(set(s.s1.path(), "v", "v1")))
+			s.expectConflict(promote(prod), "has failed on Staging/s1")
+		})
+	}
+}
+
 func TestLargePromotionIsRefusedAlthoughMostHostsHaveTheirOwnValue(t *testing.T) {
 	s := newStagedShop(t)
 	hosts := s.prodHosts()

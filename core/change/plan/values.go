@@ -24,6 +24,7 @@ type Values struct {
 // Value is the effective value of one setting.
 type Value struct {
 	Source state.RowName // the setting that applies
+	Level  model.Level   // of that setting's owner
 
 	identity string
 	isOwn    bool // it is set on the host or its installation, or follows a property of a machine
@@ -129,6 +130,7 @@ func (m *manifest) values() Values {
 	for key, setting := range m.Settings {
 		values.Settings[key] = Value{
 			Source:   state.NameOf(&model.SettingRow{Owner: setting.Active.Owner, Name: setting.Active.Key}),
+			Level:    setting.Active.Owner.Level,
 			identity: setting.Content + " " + setting.Value,
 			isOwn:    isOnHost(setting.Active.Owner) || setting.Property != "",
 		}

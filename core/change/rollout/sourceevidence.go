@@ -195,7 +195,19 @@ func (f failedValue) wasPassedBy(r state.Reader, row *model.RolloutHostRow) bool
 	}
 
 	// An ordinary success records no values.
-	return row.State == model.RolloutSucceeded && changedApplications(r, row)[f.appID]
+	return row.State == model.RolloutSucceeded && changedApplications(r, row)[f.appID] && !f.mayHaveSpared(r, row)
+}
+
+// mayHaveSpared reports whether a host takes the setting from another row now, which it may have had in its turn.
+func (f failedValue) mayHaveSpared(r state.Reader, row *model.RolloutHostRow) bool {
+	current, isUsed := targetValues(r, row.OrgID, row.HostID)[f.appID].Settings[f.key]
+	if !isUsed || current.Source == f.source() {
+		return false
+	}
+
+	// Such a setting of the environment must be newer than the rollout, or it would have spared the failed host too.
+	isNewer := current.Level == model.LevelEnvironment && f.values.Settings[f.key].Level == model.LevelOrganization
+	return !isNewer
 }
 
 // withoutPassed removes the values with which a host of env is working now, or would be if later revisions had not
