@@ -34,6 +34,12 @@ func (p *hostPlanner) reconcile(moves []*move) error {
 		return err
 	}
 
+	if removed := step.Removed(); len(removed) > 0 {
+		if err := agents.RenewRemovals(p.tx, p.hostID, removed, scope.Options(step)); err != nil {
+			return err
+		}
+	}
+
 	whole := *step
 	whole.From = baseline
 	if scope.Delta.Unsent {

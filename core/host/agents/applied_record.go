@@ -146,6 +146,37 @@ func BeginInstallations(tx *state.Tx, hostID string, appIDs []string) error {
 	})
 }
 
+// RenewRemovals records that a host's target has just lost some applications. If an earlier removal of one is still
+// unfinished, the application was assigned in between, so the new options replace that removal's, such as its purge.
+func RenewRemovals(tx *state.Tx, hostID string, appIDs []string, options model.ChangeOptions) error {
+	renew := func(removals []model.Removal) []model.Removal {
+		removals = slices.Clone(removals)
+		for i, removal := range removals {
+			if slices.Contains(appIDs, removal.AppID) {
+				removals[i].Purge = options[removal.AppID].Purge
+				removals[i].SkipHandlers = options[removal.AppID].SkipHandlers
+			}
+		}
+
+		return removals
+	}
+
+	// A removal that was sent keeps its tasks, but may yet fail.
+	first := FirstOpen(tx.Untracked(), hostID)
+	if first != nil && first.Order != "" && slices.ContainsFunc(appIDs, first.Removes) {
+		sent, _ := state.Edit[model.Change](tx, first.ID) // it was just read
+		sent.Removals = renew(sent.Removals)
+		if err := state.Put(tx, sent); err != nil {
+			return err
+		}
+	}
+
+	return editApplied(tx, hostID, func(applied *model.AppliedRow) error {
+		applied.Removals = renew(applied.Removals)
+		return nil
+	})
+}
+
 // KeepHandlersDue records that the handlers and removals of an unsent change stay due, although a user deletes it.
 func KeepHandlersDue(tx *state.Tx, c *model.Change) error {
 	return editApplied(tx, c.HostID, func(applied *model.AppliedRow) error {
