@@ -1,6 +1,9 @@
 package orchestrate
 
 import (
+	"cmp"
+
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -60,7 +63,21 @@ func newSharedObject(tx *state.Tx, row state.Row, orgID, name string) model.Obje
 	object := model.NewObject(orgID, orgID, name)
 	if id := revision.FormerID(tx, orgID, row.Table(), name); id != "" {
 		object.ID = id
+	} else if _, isApplication := row.(*model.ApplicationRow); isApplication {
+		object.ID = cmp.Or(leavingApplicationID(tx, orgID, name), object.ID)
 	}
 
 	return object
+}
+
+// leavingApplicationID returns the ID of a deleted application that a host has yet to uninstall, or "". Its removal can
+// outlast the revision that deleted it, and would destroy the data of a namesake with another ID.
+func leavingApplicationID(tx *state.Tx, orgID, name string) string {
+	type key struct{ orgID string }
+	ids := state.Cached(tx, key{orgID}, func() map[string]string { return plan.LeavingApplications(tx.Before(), orgID) })
+	if _, isTaken := state.Get[model.ApplicationRow](tx, ids[name]); isTaken {
+		return ""
+	}
+
+	return ids[name]
 }

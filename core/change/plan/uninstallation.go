@@ -93,6 +93,32 @@ func RemovalsStillDue(r state.Reader, applied *model.AppliedRow) []model.Removal
 	})
 }
 
+// LeavingApplications returns the IDs of the deleted applications that a host of an organization has yet to uninstall,
+// by the names under which they were sent. It reads the records of every host.
+func LeavingApplications(r state.Reader, orgID string) map[string]string {
+	ids := map[string]string{}
+	isSeen := map[string]bool{}
+	for _, hostID := range state.Keys[model.HostRow](r, model.HostsOfOrganization(orgID)) {
+		removals := slices.Clone(appliedRow(r, hostID).Removals)
+		for _, change := range state.List[model.Change](r, model.OpenChangesOf(hostID)) {
+			removals = append(removals, change.Removals...)
+		}
+
+		for _, removal := range removals {
+			if _, exists := state.Get[model.ApplicationRow](r, removal.AppID); exists || isSeen[removal.AppID] {
+				continue
+			}
+
+			isSeen[removal.AppID] = true
+			host, _ := state.Get[model.HostRow](r, hostID) // it was just listed
+			sent := loadRecording(revision.ViewOf(r, hostID), host, removal.AppID, removal.Manifest)
+			ids[sent.app.Name] = removal.AppID
+		}
+	}
+
+	return ids
+}
+
 // withReturning returns the transition with a baseline that has the applications that return before their removal has
 // started. They are edited instead of installed, so that _install doesn't run on a live installation.
 func (t *Transition) withReturning() *Transition {
