@@ -547,3 +547,14 @@ func TestRemovalDoesNotWaitForABalancerInAnotherIsolatedEnvironment(t *testing.T
 		})
 	}
 }
+
+func TestSkippedCanaryGetsAStandInAlthoughAnotherRoleWentFirst(t *testing.T) {
+	s := newShop(t)
+	s.addCache(s.addHost("Prod", "z1", "none"))
+	s.do(site(setAfter("web", "cache")))
+	id := s.start(set(prod, "v", "v2").with("canary=p1&batch=9"))
+	s.do(control(id, "pause"))
+	s.do(set(s.p1.path(), "v", "own"))
+	s.do(control(id, "resume"))
+	s.expectLastWaves(id, "z1", "p2", "p3")
+}

@@ -391,6 +391,14 @@ func (s status) needsCanary(next *model.RolloutHostRow) bool {
 		return false
 	}
 
+	// The hosts that went before the canary have other roles, so they don't replace it.
+	isSkippedCanary := func(row *model.RolloutHostRow) bool {
+		return row.HostID == s.Waves.Canary && row.State == model.RolloutSkipped
+	}
+	if s.Ordered && slices.ContainsFunc(s.rows, isSkippedCanary) {
+		return true
+	}
+
 	return !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
 		return row.Wave > 0 && row.State != model.RolloutCanceled
 	})
