@@ -165,21 +165,6 @@ func TestHostThatMissedTheDeletionOfAnApplicationKeepsIt(t *testing.T) {
 	}
 }
 
-func TestPausedHostSkipsARemovalThatIsRevertedInWaves(t *testing.T) {
-	s := newShop(t)
-	s.setOffline(s.p2, true)
-	s.do(apply(assignToWeb()))
-	s.do(action("name:p2", "pause", object{"for": "1h"}))
-	s.failCommandOnce("install-web", apply(assignToWeb("web")).with("canary=p1"))
-	s.reconnect(s.p2)
-	s.do(apply())
-
-	s.do(action("name:p2", "resume", nil))
-	s.expectFinishedBy(apply())
-	s.expectUntouched(s.p2)
-	s.expectStatus(s.p2, model.InSync)
-}
-
 func TestApplicationThatIsCreatedAgainKeepsItsGeneratedSecret(t *testing.T) {
 	s := newShop(t)
 	app := application("web")

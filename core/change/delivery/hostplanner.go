@@ -40,7 +40,8 @@ func CatchUp(tx *state.Tx, hostID string) error {
 }
 
 // NextOrder is like agents.NextOrder, but first plans the host's next change again if it is outdated. It may have a
-// value that a deferred plan is about to replace, or disagree with what has become of a failed removal.
+// value that a deferred plan is about to replace, or disagree with what has become of a failed removal. It creates no
+// order for a change that has AwaitedReturns.
 func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) (*model.Order, bool, error) {
 	r := tx.Untracked()
 	first := nextToReplan(r, hostID)
@@ -61,6 +62,10 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		if _, exists := state.Get[model.Change](tx, first.ID); !exists {
 			return NextOrder(tx, hostID, id, term, ttl)
 		}
+	}
+
+	if err := holdForReturns(tx, hostID); err != nil {
+		return nil, false, err
 	}
 
 	return agents.NextOrder(tx, hostID, id, term, ttl)

@@ -127,7 +127,8 @@ func (o *Roster) progressOfReader(
 
 	first := agents.FirstOpen(o.r, hostID)
 	reason = agents.ChangeWaitReason(o.r, nil, first)
-	if IsUnreachable(o.r, hostID) || first.Waits != "" || agents.HaltedHolder(o.r, first, nil) != nil {
+	isWaiting := first.Waits != "" || AwaitsReturn(o.r, first)
+	if IsUnreachable(o.r, hostID) || isWaiting || agents.HaltedHolder(o.r, first, nil) != nil {
 		return model.RolloutPending, reason
 	}
 

@@ -105,22 +105,8 @@ func awaitedApplications(r state.Reader, host *model.HostRow) (appIDs []string) 
 	}
 
 	latest := revision.Latest(r)
-	head := revision.Head(latest, revision.TrackOfHost(latest, host.ID))
-	future, ok := state.Get[model.HostRow](head, host.ID)
-	if !ok {
-		return nil
-	}
-
-	// The installations of roles get their rows only in the host's turn.
 	view := revision.ViewOf(r, host.ID)
-	_, membership := newMembershipPlanner(head, host.OrgID).next(future, causeOfWrite(view, host.ID))
-	assigned := membership.AppIDs
-	for _, installed := range state.List[model.InstallationRow](head, model.InstallationsOf(host.ID)) {
-		if !installed.ByRole {
-			assigned = append(assigned, installed.AppID)
-		}
-	}
-
+	assigned := assignedIn(revision.Head(latest, revision.TrackOfHost(latest, host.ID)), view)
 	for _, removal := range plan.DueRemovals(view, host.ID) {
 		if slices.Contains(assigned, removal.AppID) {
 			appIDs = append(appIDs, removal.AppID)

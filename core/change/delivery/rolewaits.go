@@ -52,7 +52,7 @@ func NeedReason(role *model.RoleRow) string {
 	return "waits until a host of its environment has installed the role " + role.Name
 }
 
-// RoleWaitReason returns which role a host's queue is waiting for, or "".
+// RoleWaitReason returns which role, or which returning application, a host's queue is waiting for, or "".
 func RoleWaitReason(r state.Reader, hostID string) string {
 	for _, change := range state.List[model.Change](r, model.OpenChangesOf(hostID)) {
 		if change.Waits != "" {
@@ -118,6 +118,10 @@ func (o *Roster) missingRoles(host *model.HostRow, change *model.Change) []*mode
 
 // waitReason returns what a waiting change still waits for, or "". Hosts that would wait for each other do not wait.
 func (o *Roster) waitReason(change *model.Change) string {
+	if reason := ReturnReason(returnsAwaitedBy(o.r, change)); reason != "" {
+		return reason
+	}
+
 	host, ok := state.Get[model.HostRow](o.r, change.HostID)
 	if !ok || host.Observed { // an observed host installs nothing
 		return ""
@@ -166,7 +170,7 @@ func (o *Roster) rolesAwaitedOn(host *model.HostRow) (ids []string) {
 	return ids
 }
 
-// EndWaits lets an organization's changes go that no longer wait for a role, and updates the reasons of the others. It
+// EndWaits lets an organization's changes go that no longer have to wait, and updates the reasons of the others. It
 // commits at most once, and reports whether it did. Pass a watched view to learn when to call it again.
 func EndWaits(ctx context.Context, store Store, view *state.View, orgID string) (bool, error) {
 	waiting := state.List[model.Change](view, model.WaitingChangesOf(orgID))

@@ -355,7 +355,7 @@ func (o *Roster) readersOf(list *hostList, environment, rollout string) (progres
 		row, isInRollout := state.Get[model.RolloutHostRow](o.r, model.RolloutHostKey(rollout, id))
 		first := agents.FirstOpen(o.r, id)
 		switch {
-		case IsUnreachable(o.r, id) || RoleWaitReason(o.r, id) != "":
+		case IsUnreachable(o.r, id) || RoleWaitReason(o.r, id) != "" || len(AwaitedReturns(o.r, id)) > 0:
 		case first != nil && first.Held && first.Rollout == rollout:
 		case first != nil && isBehindStop(o.r, first):
 			return UnlistingFailed // the rollout that waits here may have the correction for the stopped one

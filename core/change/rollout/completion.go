@@ -54,6 +54,7 @@ func (v Viewer) isBlocked(s status, holders []*model.RolloutHostRow) bool {
 		case waitsForTurn && gates.awaitsWindow(row):
 		case waitsForTurn && order.waitOf(row).host != nil: // that host is among the holders too
 		case s.waitReason(v.State, row) != "" && (isAway(v.State, row) || s.isBehindHalted(v.State, row)):
+		case s.isBehindReturn(v.State, row) && s.waitReason(v.State, row) != "":
 		default:
 			return false
 		}

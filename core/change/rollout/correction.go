@@ -82,26 +82,38 @@ func correctionsOf(r state.Reader, row *model.RolloutHostRow) (corrections []*mo
 // back, its correction has to start on a host that has failed there. The two would otherwise wait for each other.
 func (s status) canaryStandIn(r state.Reader) string {
 	isHeldCanary := func(row *model.RolloutHostRow) bool {
-		return row.HostID == s.Waves.Canary && row.State == model.RolloutPending && s.isBehindHalted(r, row)
+		return row.HostID == s.Waves.Canary && row.State == model.RolloutPending &&
+			(s.isBehindHalted(r, row) || s.isBehindReturn(r, row))
 	}
 	if !s.Unreleased || s.Halt != "" || !slices.ContainsFunc(s.rows, isHeldCanary) {
 		return ""
 	}
 
-	for _, change := range state.List[model.Change](r, model.OpenChangesOf(s.Waves.Canary)) {
-		for _, holder := range rolloutsOf(r, change) {
-			if !isUnsent(change) || holder.Halt != model.RolloutStopped {
-				continue
-			}
-
-			corrects := func(row *model.RolloutHostRow) bool { return s.mayCorrect(r, holder, row) }
-			if rows := s.where(corrects); len(rows) > 0 {
-				return slices.MinFunc(rows, inTurnOrder).HostID
-			}
+	for _, holder := range s.stoppedHoldersOf(r, s.Waves.Canary) {
+		corrects := func(row *model.RolloutHostRow) bool { return s.mayCorrect(r, holder, row) }
+		if rows := s.where(corrects); len(rows) > 0 {
+			return slices.MinFunc(rows, inTurnOrder).HostID
 		}
 	}
 
 	return ""
+}
+
+// stoppedHoldersOf returns the stopped rollouts that a host's unsent changes are waiting for.
+func (s status) stoppedHoldersOf(r state.Reader, hostID string) []*model.RolloutRow {
+	var keys []string
+	for _, change := range state.List[model.Change](r, model.OpenChangesOf(hostID)) {
+		if isUnsent(change) {
+			keys = append(keys, change.Rollouts()...)
+		}
+	}
+
+	for _, id := range delivery.AwaitedReturns(r, hostID) {
+		keys = append(keys, model.RolloutKey(s.OrgID, id))
+	}
+
+	holders := state.GetAll[model.RolloutRow](r, keys)
+	return slices.DeleteFunc(holders, func(ro *model.RolloutRow) bool { return ro.Halt != model.RolloutStopped })
 }
 
 // mayCorrect reports whether a host can take its turn now, and that turn changes an application with which the host

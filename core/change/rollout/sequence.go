@@ -262,13 +262,30 @@ func (q *sequence) failedRole() string {
 }
 
 // isAbsent reports whether a rollout may be released without a host. The host is unreachable, waits for a person to
-// deal with another rollout, or is a new host that waits for a role.
+// deal with another rollout, or waits for a role or a returning application.
 func (s status) isAbsent(r state.Reader, row *model.RolloutHostRow) bool {
 	if delivery.IsUnreachable(r, row.HostID) || s.isBehindHalted(r, row) {
 		return true
 	}
 
-	return delivery.RoleWaitReason(r, row.HostID) != "" && !s.endsRoleWait(row)
+	reason, endsWait := s.hostWait(r, row)
+	return reason != "" && !endsWait
+}
+
+// hostWait returns which returning application or which role a host's queue is waiting for, or "". endsWait says that
+// the host's turn in this rollout may be what it needs.
+func (s status) hostWait(r state.Reader, row *model.RolloutHostRow) (reason string, endsWait bool) {
+	if returns := delivery.AwaitedReturns(r, row.HostID); len(returns) > 0 {
+		return delivery.ReturnReason(returns), slices.Contains(returns, s.ID)
+	}
+
+	return delivery.RoleWaitReason(r, row.HostID), s.endsRoleWait(row)
+}
+
+// isBehindReturn reports whether a host is waiting for another rollout to restore one of its applications.
+func (s status) isBehindReturn(r state.Reader, row *model.RolloutHostRow) bool {
+	returns := delivery.AwaitedReturns(r, row.HostID)
+	return len(returns) > 0 && !slices.Contains(returns, s.ID)
 }
 
 // isBehindHalted reports whether another rollout, which is paused or stopped, holds back a change of a host.

@@ -156,6 +156,7 @@ func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHo
 		retry = delivery.ChangesToRetry(tx, ro, row.HostID)
 	}
 
+	awaitsSeveral := len(delivery.AwaitedReturns(tx, row.HostID)) > 1
 	if err := delivery.TakeTurn(tx, ro, row.HostID, retry); err != nil {
 		return err
 	}
@@ -182,6 +183,11 @@ func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHo
 	row.Started = tx.Now()
 	if err := releaseHeldChanges(tx, ro, &row, changes); err != nil {
 		return err
+	}
+
+	// If several rollouts restore applications that one change removes, only the last turn can send it.
+	if awaitsSeveral && len(delivery.AwaitedReturns(tx, row.HostID)) > 0 {
+		return nil
 	}
 
 	return w.orderTurn(tx, ro, &row)

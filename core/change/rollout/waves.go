@@ -782,8 +782,9 @@ func (s status) waitReason(r state.Reader, row *model.RolloutHostRow) string {
 // queueWaitReason returns which of a host's changes is in the way of the rollout, or "".
 func (s status) queueWaitReason(r state.Reader, row *model.RolloutHostRow) string {
 	changes := agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(row.HostID)))
-	if i := slices.IndexFunc(changes, waitsForRole); i >= 0 && !s.endsRoleWait(row) {
-		return changes[i].Waits
+	reason, endsWait := s.hostWait(r, row)
+	if reason != "" && !endsWait {
+		return reason
 	}
 
 	for _, change := range changes {
@@ -794,7 +795,7 @@ func (s status) queueWaitReason(r state.Reader, row *model.RolloutHostRow) strin
 		why := agents.WithheldReason(r, change)
 		isHeld := why != "" && isUnsent(change)
 		switch takesTurn := s.Unreleased && row.State != model.RolloutRunning; {
-		case waitsForRole(change):
+		case endsWait && (change.Waits != "" || delivery.AwaitsReturn(r, change)):
 			// This turn may end the wait, and no other rollout can send the change until then.
 			return ""
 		case isHeld && row.State != model.RolloutRunning && delivery.IsHeldByOther(r, change, s.RolloutRow):
@@ -814,5 +815,3 @@ func (s status) queueWaitReason(r state.Reader, row *model.RolloutHostRow) strin
 
 	return ""
 }
-
-func waitsForRole(c *model.Change) bool { return c.Waits != "" }
