@@ -924,8 +924,7 @@ func (o *oracle) reasonToResume(open model.Rollout) string {
 	case strings.Contains(open.Reason, "failed hosts are repaired") && !o.belongsToSite(open.ID):
 		return "its hosts are repaired, but no apply continues a manual edit"
 	// Docs: "A stopped rollout doesn't continue with values that have failed until"
-	case strings.Contains(open.Reason, "no host has passed") &&
-		(o.withholdsFailedValue(open.ID) || o.withholdsHandledValue(open.ID)):
+	case strings.Contains(open.Reason, "no host has passed") && o.withholdsFailedInput(open.ID):
 		return "a failed host was spared a harmless value that other hosts should have"
 	}
 

@@ -102,18 +102,17 @@ type quarantine struct {
 // oracle follows a cluster, and fails the test when it breaks an invariant.
 type oracle struct {
 	*cluster
-	revisions     []*revision
-	rollouts      []*trackedRollout
-	selections    map[string]*selection // by the ID of the rollout
-	quarantines   []quarantine
-	suspects      []suspect
-	handledValues map[*machine]handledValues
-	failedValues  []failedValue
-	migrations    []migration
-	overrides     []int // the revisions that each site overrides
-	editsRepair   bool  // edits are sent as an apply with repairs
-	hadObstacle   bool  // some machine has had an obstacle
-	hasReapplied  bool  // someone has asked hosts to reapply their desired state
+	revisions    []*revision
+	rollouts     []*trackedRollout
+	selections   map[string]*selection // by the ID of the rollout
+	quarantines  []quarantine
+	suspects     []suspect
+	turns        []*turn
+	migrations   []migration
+	overrides    []int // the revisions that each site overrides
+	editsRepair  bool  // edits are sent as an apply with repairs
+	hadObstacle  bool  // some machine has had an obstacle
+	hasReapplied bool  // someone has asked hosts to reapply their desired state
 
 	isStaged     bool              // Prod is promoted from Staging
 	moments      []moment          // one for each operation since then
@@ -131,7 +130,7 @@ type oracle struct {
 	installing map[string]bool                // new hosts that have not finished their first changes
 	sent       map[string]map[string]string   // by host, the file of each application as it was last sent
 	queuedWith map[string][]map[string]string // by ID of a change that may be an action, the possibleFiles at first
-	working    map[string]map[string]string   // like sent, but from before the host's current failure
+	inputs     map[*machine]inputs            // what each machine was last sent
 	lastIndex  uint64
 	seen       map[string]int // how often each kind of event has happened
 
@@ -435,6 +434,7 @@ func (t *trackedRollout) areFailuresCorrected() bool {
 // observeOrders checks the new orders and the unsent changes. An agent's commit moves no view, so it needs no more.
 func (o *oracle) observeOrders() {
 	o.lastIndex = o.db.Local().Index()
+	o.recordFailedTurns()
 
 	// A quarantine never restarts, because a later promotion may deliver its value again with an override.
 	o.quarantines = slices.DeleteFunc(o.quarantines, func(q quarantine) bool { return !o.isFailing(q.token, q.exempt) })
@@ -454,6 +454,8 @@ func (o *oracle) observeRollout(t *trackedRollout) {
 	if status.ReplacedBy != "" {
 		o.violated(4, "the rollout of revision %d was replaced without a request", t.revisions[0].number)
 	}
+
+	o.observeCanary(t)
 
 	// The hosts of a rollout that is released in its first commit need no turn.
 	if status.Counts != t.counts && (!status.Released || len(t.hosts) > 0) {
@@ -521,10 +523,6 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 	}
 
 	o.checkPlace(t, m)
-	if o.mayReplaceCanary(t, m) {
-		t.waves.canary = m.name
-	}
-
 	canary := t.hosts[t.waves.canary]
 	awaitsCanary := canary != "" && canary != model.RolloutSucceeded && canary != model.RolloutSkipped
 	reason := ""
@@ -558,10 +556,34 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 	}
 }
 
+// observeCanary accepts the server's choice of another canary if that is allowed now. Its turn may come much later.
+func (o *oracle) observeCanary(t *trackedRollout) {
+	if t.waves.canary == "" {
+		return
+	}
+
+	chosen := o.storedRollout(t.id).Waves.Canary
+	for _, m := range o.machines {
+		if m.hostID == chosen && m.name != t.waves.canary && o.mayReplaceCanary(t, m) {
+			t.waves.canary = m.name
+		}
+	}
+}
+
+func (o *oracle) storedRollout(id string) *model.RolloutRow {
+	host, _ := state.Get[model.HostRow](o.db.Local(), o.machines[0].hostID)
+	ro, _ := state.Get[model.RolloutRow](o.db.Local(), model.RolloutKey(host.OrgID, id))
+	return ro
+}
+
 // mayReplaceCanary reports whether a host has failed in a stopped rollout that holds the canary of t back.
 //
 // Docs: "If the stopped rollout holds the correction's canary back, a failed host becomes the canary."
 func (o *oracle) mayReplaceCanary(t *trackedRollout, m *machine) bool {
+	if canary := o.machine(t.waves.canary); canary != nil && m.hasFailed && o.awaitsReturn(canary, t) {
+		return true
+	}
+
 	return slices.ContainsFunc(o.rollouts, func(stopped *trackedRollout) bool {
 		_, hasFailed := stopped.failed[m]
 		return hasFailed && stopped.holds[t.waves.canary]
@@ -597,7 +619,7 @@ func (o *oracle) release(t *trackedRollout) {
 	hasWaves := t.waves != waves{} || t.isPaused
 	hasSuccess := slices.Contains(slices.Collect(maps.Values(t.hosts)), model.RolloutSucceeded)
 	for _, m := range o.machines {
-		mayCatchUp := o.isOutOfReach(m) && (hasSuccess || t.isJoined)
+		mayCatchUp := o.isOutOfReach(t, m) && (hasSuccess || t.isJoined)
 		switch {
 		case mayCatchUp || last.turns[m.name] || !o.changesHost(t, m):
 		case t.isGated && o.isClosedFor(m):
@@ -622,10 +644,10 @@ func (o *oracle) release(t *trackedRollout) {
 	}
 }
 
-// isOutOfReach reports whether a host is offline or paused, or waits for another rollout that is paused or stopped.
+// isOutOfReach reports whether a host is offline or paused, or waits for a rollout other than t.
 // Docs: "Offline and paused hosts join a later wave". Docs: "While one of those rollouts is paused or
 // stopped, the host receives no other change."
-func (o *oracle) isOutOfReach(m *machine) bool {
+func (o *oracle) isOutOfReach(t *trackedRollout, m *machine) bool {
 	view := o.db.Local()
 	isHalted := func(key string) bool {
 		ro, ok := state.Get[model.RolloutRow](view, key)
@@ -634,7 +656,7 @@ func (o *oracle) isOutOfReach(m *machine) bool {
 
 	isHeld := func(c *model.Change) bool { return c.Order == "" && slices.ContainsFunc(c.Rollouts(), isHalted) }
 
-	return !o.isAvailable(m) ||
+	return !o.isAvailable(m) || o.awaitsReturn(m, t) ||
 		slices.ContainsFunc(state.List[model.Change](view, model.OpenChangesOf(m.hostID)), isHeld)
 }
 

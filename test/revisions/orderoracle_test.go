@@ -171,7 +171,7 @@ func (o *oracle) checkPlace(t *trackedRollout, m *machine) {
 		}
 
 		o.seen["ordered turn"]++
-		if state := t.hosts[other.name]; (state.Open() && !o.isOutOfReach(other)) || state == model.RolloutFailed {
+		if state := t.hosts[other.name]; (state.Open() && !o.isOutOfReach(t, other)) || state == model.RolloutFailed {
 			o.violatedOrder("%s has its turn while %s is %s", m.name, other.name, state)
 		}
 	}

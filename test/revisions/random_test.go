@@ -88,10 +88,12 @@ func TestRareSequencesKeepTheInvariants(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
 	for name, seed := range map[string]uint64{
-		"a spared host stands in for a canary that is held back":   151684285466274874,
-		"a load balancer waits for a stopped rollout":              5960671833569263970,
-		"a host fails without an application that it gets later":   14644359049266315318,
-		"an action reaches a host that already has a failed value": 13339274161888026293,
+		"a spared host stands in for a canary that is held back":    151684285466274874,
+		"a load balancer waits for a stopped rollout":               5960671833569263970,
+		"a host fails without an application that it gets later":    14644359049266315318,
+		"an action reaches a host that already has a failed value":  13339274161888026293,
+		"a health check fails only after a later order":             4477787657270898046,
+		"the stand-in for a canary turns out to have nothing to do": 3772144368525142906,
 	} {
 		if result := s.play(t, generate(seed, sequenceLength(seed)), map[string]int{}); result.failure != "" {
 			t.Errorf("%s: %s\n%s", name, result.failure, strings.Join(result.log, "\n"))
@@ -214,12 +216,10 @@ func newOracle(c *cluster, seen map[string]int) *oracle {
 		installing:  map[string]bool{},
 		sent:        map[string]map[string]string{},
 		queuedWith:  map[string][]map[string]string{},
-		working:     map[string]map[string]string{},
+		inputs:      map[*machine]inputs{},
 		started:     map[int]string{},
 		numbered:    map[int]*revision{},
 		seen:        seen,
-
-		handledValues: map[*machine]handledValues{},
 	}
 
 	initial := initialState()

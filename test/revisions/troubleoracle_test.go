@@ -48,6 +48,38 @@ func (o *oracle) checkTasks(m *machine, steps []step) {
 	o.violated(12, "on %s, %s", m.name, strings.Join(slices.Compact(problems), ", and "))
 }
 
+// isReturning reports whether an open rollout brings an application back to a host, whichever view the host has. It
+// ignores the rollout except, which may be nil.
+func (o *oracle) isReturning(m *machine, app string, except *trackedRollout) bool {
+	return slices.ContainsFunc(o.rollouts, func(t *trackedRollout) bool {
+		if t.isOver || t == except {
+			return false
+		}
+
+		p, isKnown := o.placeIn(t, m)
+		return isKnown && !t.revisions[len(t.revisions)-1].mayHave(m) && !p.before.hasApp(m, app) && p.after.hasApp(m, app)
+	})
+}
+
+// awaitsReturn reports whether a host has missed the removal of an application that is returning.
+//
+// Docs: "Until then, `db2` receives no other change, and other rollouts treat it like an offline host."
+func (o *oracle) awaitsReturn(m *machine, except *trackedRollout) bool {
+	return slices.ContainsFunc(appNames(), func(app string) bool {
+		return o.sent[m.name][app] != "" && o.isReturning(m, app, except)
+	})
+}
+
+// checkRemovals checks that a new order doesn't catch up on the released removal of an application that is returning.
+func (o *oracle) checkRemovals(m *machine, steps []step) {
+	released := stateOf(o.revisions, func(r *revision) bool { return r.isReleased && r.reaches(m.env) })
+	for _, s := range steps {
+		if app := s.Origin.Application; s.runs("uninstall-") && !released.hasApp(m, app) && o.isReturning(m, app, nil) {
+			o.violated(12, "%s runs the _uninstall handler of %s, which is on its way back", m.name, app)
+		}
+	}
+}
+
 // contradicts reports whether a step is wrong for a host on which its application should have a file. file is "" if the
 // host should not have the application.
 func (s step) contradicts(file string) bool {
@@ -200,123 +232,6 @@ func (o *oracle) checkSuspects(m *machine) {
 			o.violated(13, "%v receive %s, which has stopped a rollout, and which no host has passed", reached, s.token)
 		}
 	}
-}
-
-// failedValue is a value in the file of an application that was new to a machine when it failed. It may be harmless.
-// The value "" stands for the removal of the application.
-type failedValue struct {
-	machine    *machine
-	app, value string
-	position   int // among the words of the file
-}
-
-func (f failedValue) isIn(files map[string]string) bool {
-	words := strings.Split(files[f.app], " ")
-	return f.position < len(words) && words[f.position] == f.value
-}
-
-// recordFailedValues notes, before a new order, how a machine has fared with what it was last sent.
-func (o *oracle) recordFailedValues(m *machine) {
-	if !m.hasFailed {
-		o.working[m.name] = maps.Clone(o.sent[m.name])
-		return
-	}
-
-	for _, app := range appNames() {
-		for position, value := range strings.Split(o.sent[m.name][app], " ") {
-			if failed := (failedValue{m, app, value, position}); !failed.isIn(o.working[m.name]) {
-				o.failedValues = append(o.failedValues, failed)
-			}
-		}
-	}
-}
-
-// withholdsFailedValue reports whether a rollout has yet to deliver a value that a machine has failed and then
-// lost, and that none of the rollout's machines has passed.
-func (o *oracle) withholdsFailedValue(id string) bool {
-	hosts := o.rolloutHosts(id)
-	return slices.ContainsFunc(o.failedValues, func(f failedValue) bool {
-		hasPassed := func(h model.RolloutHost) bool {
-			m := o.machine(h.Host)
-			return h.State == model.RolloutSucceeded && f.value != "" && !m.hasFailed && f.isIn(filesOf(m))
-		}
-		awaits := func(h model.RolloutHost) bool {
-			// An action writes its value only in each host's turn.
-			isSetByAction := o.selections[id] != nil && f.value != "" && o.selections[id].token == f.value
-			isDue := isSetByAction || o.shouldHave(o.machine(h.Host), f)
-			return h.State == model.RolloutPending && !f.isIn(o.sent[h.Host]) && isDue
-		}
-
-		isDesired := slices.ContainsFunc(hosts, awaits) || o.awaitsNewHosts(o.tracked(id), f)
-		return isDesired && !f.isIn(o.sent[f.machine.name]) && !slices.ContainsFunc(hosts, hasPassed)
-	})
-}
-
-// handledValues follows the setting v on one machine. Every application has a handler for v, so a machine can fail with
-// a value that none of its files shows.
-type handledValues struct {
-	sent    []string // the values that its last order may have had
-	working []string // the same for the last order that has succeeded
-	failed  []string
-}
-
-// recordHandledValues is like recordFailedValues, for handledValues.
-func (o *oracle) recordHandledValues(m *machine) {
-	values := o.handledValues[m]
-	if !m.hasFailed {
-		values.working = values.sent
-	}
-
-	for _, value := range values.sent {
-		if m.hasFailed && !slices.Equal(values.working, []string{value}) {
-			values.failed = append(values.failed, value)
-		}
-	}
-
-	values.sent = nil
-	for includes := range o.views(m) {
-		values.sent = model.Union(values.sent, []string{stateOf(o.revisions, includes).setting(m, "v")})
-	}
-
-	o.handledValues[m] = values
-}
-
-// withholdsHandledValue is like withholdsFailedValue, for handledValues.
-func (o *oracle) withholdsHandledValue(id string) bool {
-	newest := map[model.RolloutState][]string{}
-	var failed []string
-	for _, h := range o.rolloutHosts(id) {
-		m := o.machine(h.Host)
-		head := o.latest()
-		if m.env == "Prod" {
-			head = o.prodHead()
-		}
-
-		newest[h.State] = append(newest[h.State], head.setting(m, "v"))
-		failed = append(failed, o.handledValues[m].failed...)
-	}
-
-	return slices.ContainsFunc(failed, func(value string) bool {
-		isAwaited := slices.Contains(newest[model.RolloutPending], value)
-		return isAwaited && !slices.Contains(newest[model.RolloutSucceeded], value)
-	})
-}
-
-// shouldHave reports whether a value is in the newest desired state of a machine.
-func (o *oracle) shouldHave(m *machine, f failedValue) bool {
-	return f.isIn(o.latest().render(m)) || (m.env == "Prod" && f.isIn(o.prodHead().render(m)))
-}
-
-// awaitsNewHosts reports whether a rollout would release a setting with a failed value, which only the failed machine's
-// own setting hides. t may be nil.
-func (o *oracle) awaitsNewHosts(t *trackedRollout, f failedValue) bool {
-	if t == nil || t.isOver || f.value == "" || !slices.Contains(slices.Collect(maps.Values(t.rows())), f.value) {
-		return false
-	}
-
-	inherited := maps.Clone(o.headOf(t.revisions[len(t.revisions)-1]))
-	maps.DeleteFunc(inherited, func(r row, _ string) bool { return r.kind == settingRow && r.owner == f.machine.name })
-	return f.isIn(inherited.render(f.machine))
 }
 
 // countTrouble counts what a new order has to do with the machine's last one.

@@ -92,8 +92,7 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 	o.seen["order"]++
 	o.checkMigration(m, steps)
 	o.checkTasks(m, steps)
-	o.recordFailedValues(m)
-	o.recordHandledValues(m)
+	o.checkRemovals(m, steps)
 
 	// Docs: "A host skips the tasks after a failed one, so it can have a part of a change"
 	uncertain := o.uncertain[m.name]
@@ -155,6 +154,7 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 		o.checkFiles(m, files, ignored)
 	}
 
+	o.recordInputs(m)
 	o.checkSuspects(m)
 	o.countTrouble(m)
 }

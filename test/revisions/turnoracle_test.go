@@ -1,0 +1,158 @@
+package revisions
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// This file decides whether a rollout may stay stopped because "no host has passed" a value, which may be harmless.
+//
+// A host fails a turn, and not an order: its health check may fail several orders later. So the oracle records what a
+// machine had been sent when a turn began, and when that turn failed. Only the difference is in doubt, and only for
+// that rollout and its successors.
+
+// input is one of the values from which an application is rendered.
+type input struct {
+	app   string
+	key   string // of a setting, or "" for the application's version
+	value string // the version "" means that the application is not installed
+}
+
+// inputs has the inputs that a machine may have. Those that it certainly has are true.
+type inputs map[input]bool
+
+// inputsOf returns the inputs of the applications with some files. Every application has a handler for the setting v,
+// even if its file doesn't show it, so possibleV has the values that it may have.
+func inputsOf(files map[string]string, possibleV ...string) inputs {
+	all := inputs{}
+	for _, app := range appNames() {
+		words := strings.Split(files[app], " ")
+		all[input{app, "", words[0]}] = true
+		placeholders := strings.Fields(template(app, ""))
+		for i, value := range words[1:] {
+			all[input{app, strings.Trim(placeholders[i], "${}"), value}] = true
+		}
+
+		if files[app] == "" || slices.Contains(placeholders, "${v}") {
+			continue
+		}
+
+		for _, value := range possibleV {
+			all[input{app, "v", value}] = len(possibleV) == 1
+		}
+	}
+
+	return all
+}
+
+func (d desired) inputs(m *machine) inputs { return inputsOf(d.render(m), d.setting(m, "v")) }
+
+// turn is a machine's share of a rollout, with all its retries.
+type turn struct {
+	machine  *machine
+	rollout  string // its key
+	before   inputs
+	failed   inputs // of all failed attempts
+	isFailed bool   // when it was last observed
+}
+
+// recordInputs notes what a machine's new order brings it, and in which rollouts that starts its turn.
+func (o *oracle) recordInputs(m *machine) {
+	order, _ := state.Find[model.Order](o.db.Local(), model.OpenOrderOf(m.hostID))
+	change, _ := state.Get[model.Change](o.db.Local(), order.ChangeID)
+	for _, key := range change.Rollouts() {
+		if !slices.ContainsFunc(o.turns, func(t *turn) bool { return t.machine == m && t.rollout == key }) {
+			o.turns = append(o.turns, &turn{machine: m, rollout: key, before: o.inputs[m], failed: inputs{}})
+		}
+	}
+
+	var possibleV []string
+	for includes := range o.views(m) {
+		possibleV = model.Union(possibleV, []string{stateOf(o.revisions, includes).setting(m, "v")})
+	}
+
+	o.inputs[m] = inputsOf(o.sent[m.name], possibleV...)
+}
+
+// recordFailedTurns notes the inputs of the machines whose turn has just failed.
+func (o *oracle) recordFailedTurns() {
+	for _, t := range o.turns {
+		host, ok := state.Get[model.RolloutHostRow](o.db.Local(), model.RolloutHostKey(t.rollout, t.machine.hostID))
+		isFailed := ok && host.State == model.RolloutFailed
+		if isFailed && !t.isFailed {
+			maps.Copy(t.failed, o.inputs[t.machine])
+		}
+
+		t.isFailed = isFailed
+	}
+}
+
+// failedTurnsIn returns the turns that have ever failed in a rollout or in those that it replaces, the oldest first.
+func (o *oracle) failedTurnsIn(id string) []*turn {
+	ro := o.storedRollout(id)
+	keys := []string{ro.Key()}
+	for _, replaced := range ro.Inherits {
+		keys = append(keys, model.RolloutKey(ro.OrgID, replaced))
+	}
+
+	return slices.DeleteFunc(slices.Clone(o.turns), func(t *turn) bool {
+		return len(t.failed) == 0 || !slices.Contains(keys, t.rollout)
+	})
+}
+
+// withholdsFailedInput reports whether a rollout has yet to deliver an input that a machine has received, failed and
+// lost again, and that none of the rollout's machines has passed.
+func (o *oracle) withholdsFailedInput(id string) bool {
+	hosts := o.rolloutHosts(id)
+	turns := o.failedTurnsIn(id)
+	for _, t := range turns {
+		first := turns[slices.IndexFunc(turns, func(other *turn) bool { return other.machine == t.machine })]
+		for in := range t.failed {
+			if first.before[in] || o.inputs[t.machine][in] || o.isPassed(hosts, in) {
+				continue
+			}
+
+			if o.isAwaited(id, hosts, in) || o.awaitsNewHosts(o.tracked(id), t.machine, in) {
+				return true
+			}
+		}
+	}
+
+	return false
+}
+
+// isPassed reports whether a host has succeeded and works with an input. Lacking an application says nothing about its
+// removal.
+func (o *oracle) isPassed(hosts []model.RolloutHost, in input) bool {
+	return in.value != "" && slices.ContainsFunc(hosts, func(h model.RolloutHost) bool {
+		m := o.machine(h.Host)
+		return h.State == model.RolloutSucceeded && !m.hasFailed && o.inputs[m][in]
+	})
+}
+
+// isAwaited reports whether a pending host of a rollout lacks an input of its newest desired state.
+func (o *oracle) isAwaited(id string, hosts []model.RolloutHost, in input) bool {
+	// An action writes its value only in each host's turn.
+	isSetByAction := o.selections[id] != nil && in.value != "" && o.selections[id].token == in.value
+	return slices.ContainsFunc(hosts, func(h model.RolloutHost) bool {
+		m := o.machine(h.Host)
+		isDesired := isSetByAction || o.latest().inputs(m)[in] || (m.env == "Prod" && o.prodHead().inputs(m)[in])
+		return h.State == model.RolloutPending && isDesired && !o.inputs[m][in]
+	})
+}
+
+// awaitsNewHosts reports whether a rollout would release a setting with an input that only a machine's own setting
+// hides. t may be nil.
+func (o *oracle) awaitsNewHosts(t *trackedRollout, m *machine, in input) bool {
+	if t == nil || t.isOver || in.value == "" || !slices.Contains(slices.Collect(maps.Values(t.rows())), in.value) {
+		return false
+	}
+
+	inherited := maps.Clone(o.headOf(t.revisions[len(t.revisions)-1]))
+	maps.DeleteFunc(inherited, func(r row, _ string) bool { return r.kind == settingRow && r.owner == m.name })
+	return inherited.inputs(m)[in]
+}
