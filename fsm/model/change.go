@@ -166,7 +166,7 @@ type Change struct {
 	Installs []string `json:"installs,omitempty"`
 	// Removals has the applications that it uninstalls because the desired state lacks them.
 	Removals []Removal `json:"removals,omitempty"`
-	// Waits says which role must work on another host before the change can install its applications, or is empty.
+	// Waits says which role on another host, or which returning application, the change waits for, or is empty.
 	Waits string `json:"waits,omitempty"`
 	// Once has its commands with once.
 	Once []OnceCommand `json:"once,omitempty"`

@@ -30,7 +30,7 @@ func LeavingHostsOf(orgID string) string { return "open/leaving/" + orgID }
 // OrderedRolesOf returns the range of an organization's roles that come after other roles.
 func OrderedRolesOf(orgID string) string { return "ordered/" + orgID }
 
-// WaitingChanges is the range of all changes that wait for a host of another role. It begins like OpenChanges, which
+// WaitingChanges is the range of all open changes whose field Waits is set. It begins like OpenChanges, which
 // keeps it in memory.
 const WaitingChanges = "openwaiting"
 
