@@ -145,6 +145,9 @@ func TestApplyRedirectsOrRepeatsAnInstallationOnlyByName(t *testing.T) {
 	g.write("POST", siteApply, erasing("vm", createRack, createServer, provisionVM))
 	otherServer := `{"method": "POST", "path": "` + siteVM + `/settings/", "body": {"key": "mac_address", "value": "b"}}`
 	g.ask("admin", "POST", siteApply, siteWrites(createRack, otherServer), 409, "may belong to another server")
+	inherited := strings.Replace(otherServer, siteVM, waveEnv, 1)
+	g.ask("admin", "POST", siteApply, siteWrites(createRack, inherited), 409, "may belong to another server")
+	g.ask("admin", "POST", siteApply, strings.ReplaceAll(siteWrites(createRack, otherServer), "mac_", "power."), 409, "")
 	g.write("POST", siteApply, erasing("vm", createRack, otherServer))
 
 	g.answerDriver(machines.DriverResult{Error: "timeout", Final: true})

@@ -51,7 +51,11 @@ func (o *Object) declaredFields() model.OwnedFields {
 // claimFields is like claim for the fields of an object.
 func (c *Comparison) claimFields(server, local *Object) {
 	if local == nil {
-		delete(c.next.Fields, idIn(server.Doc))
+		// A host with one of the site's machines stays as it is until that machine is destroyed.
+		if server.Machine == nil || !c.owned[idIn(server.Machine)] {
+			delete(c.next.Fields, idIn(server.Doc))
+		}
+
 		return
 	}
 

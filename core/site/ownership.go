@@ -58,6 +58,7 @@ func (c *Comparison) planOwnership(local, server *Tree) {
 	c.unclaimed = map[string]string{}
 	c.dependents = map[string]bool{}
 	c.next.Versions = c.nextVersions(local, server)
+	c.next.Masked = c.maskedSettings(local, server)
 	c.next.FormerNames = c.formerNames()
 	maps.Copy(c.next.Fields, c.record.Fields)
 

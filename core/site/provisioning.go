@@ -4,6 +4,7 @@ import (
 	"path"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -47,19 +48,50 @@ func (c *Comparison) compareMachine(host, server *Object, inSite map[string]*Obj
 func (c *Comparison) compareInstallation(host, server *Object, work *model.MachineWork) []Difference {
 	hasEnded := work.Failed || machines.IsRevoked(c.org.State, work)
 	switch {
-	case !hasEnded && !c.changesHardware(server):
-		c.await(host)
-	case c.erasable[host]:
+	case c.erasable[host] && (hasEnded || c.changesHardware(server)):
 		return c.rebuild(host, server)
 	case hasEnded:
 		c.result.Unerased = append(c.result.Unerased, host.fullName())
 	default:
-		c.Refusal = model.Errorf(model.Conflict, "%s is being installed, and its new address may belong to another "+
-			"server; nothing was done: to erase that server, pass --destroy %s",
-			host.Title(), model.ShellWord(host.fullName()))
+		c.await(host)
 	}
 
 	return nil
+}
+
+// refuseRedirectedInstallers returns a Conflict error if the edits point an unfinished installation at another server.
+// It compares resolved values, because an address can be inherited or linked. A rebuild has ended its installation.
+func (c *Comparison) refuseRedirectedInstallers(before, after state.Reader) error {
+	for _, work := range state.List[model.MachineWork](after, model.MachineWorkOf(c.org.Row.ID)) {
+		if !work.ErasesServer || work.Failed || serverAddresses(before, work) == serverAddresses(after, work) {
+			continue
+		}
+
+		name := "HOST"
+		if host, ok := state.Get[model.HostRow](after, work.HostID); ok && c.org.Grants.OnHost(host).Has(model.PermView) {
+			name = model.ShellWord(work.Name)
+		}
+
+		return model.Errorf(model.Conflict, "a host is being installed, and its new address may belong to another server; "+
+			"nothing was done: to erase that server, set the address on the host itself, and pass --destroy %s", name)
+	}
+
+	return nil
+}
+
+// serverAddresses returns the values that say which physical server an installation erases.
+func serverAddresses(r state.Reader, work *model.MachineWork) (addresses [2]string) {
+	attachment, _, err := lookup.PlatformOf(r, work.OrgID, work.HostID)
+	if err != nil {
+		return addresses
+	}
+
+	for i, key := range []string{model.MACAddressKey, model.PowerAddress} {
+		setting, _ := resolve.KeyForDriver(r, lookup.OwnerOf(attachment), key)
+		addresses[i] = string(setting.Value)
+	}
+
+	return addresses
 }
 
 // changesHardware reports whether the site changes a setting that says which physical server a host is.

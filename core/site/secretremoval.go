@@ -2,6 +2,7 @@ package site
 
 import (
 	"cmp"
+	"maps"
 	"path"
 	"slices"
 
@@ -148,7 +149,8 @@ func (c *Comparison) refuseUndeclaredSecrets(o *Object) {
 
 	for _, row := range settingsWithin(c.org.State, idIn(o.Doc)) {
 		hasValue := len(row.Value) > 0 && string(row.Value) != `""`
-		if c.owned[row.ID] || row.AppID != "" || !hasValue || !isSecretRow(c.org.State, row) {
+		_, isMasked := slices.BinarySearch(c.record.Masked, row.ID)
+		if (c.owned[row.ID] && !isMasked) || row.AppID != "" || !hasValue || !isSecretRow(c.org.State, row) {
 			continue
 		}
 
@@ -157,10 +159,27 @@ func (c *Comparison) refuseUndeclaredSecrets(o *Object) {
 			secret = "the secret " + place.Path
 		}
 
-		c.Refusal = model.Errorf(model.Conflict, "%s is no longer in the site, but has %s, which the site doesn't "+
-			"declare and no revert could restore; nothing was done: %s", o.Title(), secret, o.deletionAdvice())
+		c.Refusal = model.Errorf(model.Conflict, "%s is no longer in the site, but has %s, whose value is not in "+
+			"the site, so no revert could restore it; nothing was done: %s", o.Title(), secret, o.deletionAdvice())
 		return
 	}
+}
+
+// maskedSettings returns the value of SiteRow.Masked after the apply.
+func (c *Comparison) maskedSettings(local, server *Tree) []string {
+	masked := newSet(c.record.Masked)
+	stored := server.settings()
+	for at, setting := range local.settings() {
+		switch {
+		case stored[at] == nil:
+		case isUnknownSecret(setting):
+			masked[idIn(stored[at])] = true
+		default:
+			delete(masked, idIn(stored[at]))
+		}
+	}
+
+	return slices.Sorted(maps.Keys(masked))
 }
 
 // settingsWithin returns the settings of an object. For a host, that includes the settings of its applications, even if

@@ -175,7 +175,7 @@ func (c *Comparison) restoreSecret(s declaredSetting, sealed string) {
 	}
 
 	c.secrets.restored[o.home][s.key] = former
-	if sealed == "" {
+	if sealed == "" || former.Undeclared {
 		restored := model.RestoredSecret{Path: settingPath, Rotate: s.rotationCommand()}
 		c.result.RestoredSecrets = append(c.result.RestoredSecrets, restored)
 	}
@@ -190,6 +190,16 @@ func (c *Comparison) formerKey(s declaredSetting, sealed string) string {
 // formerSecret returns a copy of the value that the site has removed from a setting, or nil.
 func (c *Comparison) formerSecret(s declaredSetting, sealed string) *model.FormerSecretRow {
 	stored, ok := state.Get[model.FormerSecretRow](c.org.State, c.formerKey(s, sealed))
+
+	// The owner may have had another name when it lost the secret.
+	ofOwner := model.FormerSecretsNamed(c.secrets.placeIDs[s.owner.home], s.key)
+	for _, row := range state.List[model.FormerSecretRow](c.org.State, ofOwner) {
+		isSame := row.Site == c.request.Site && row.Setting.Sealed == sealed && !s.owner.Type.Single
+		if isSame && (!ok || row.Removed.After(stored.Removed)) {
+			stored, ok = row, true
+		}
+	}
+
 	if !ok {
 		return nil
 	}
@@ -345,8 +355,9 @@ func (c *Comparison) recordGenerated(tx *state.Tx) {
 		}
 
 		c.secrets.generated[row.ID] = true
-		if gained[row.ID] && c.secrets.restored[s.owner.home][s.key] == nil && c.formerSecret(s, "") != nil {
-			state.Delete[model.FormerSecretRow](tx, c.formerKey(s, ""))
+		isAdopted := gained[row.ID] && c.secrets.restored[s.owner.home][s.key] == nil
+		if former := c.formerSecret(s, ""); isAdopted && former != nil {
+			state.Delete[model.FormerSecretRow](tx, former.Key())
 		}
 	}
 

@@ -11,11 +11,12 @@ import (
 const keySigningSecret = "signingSecret"
 
 // signingSecretRow returns the row for a webhook's former signing secret, without a value. Its key includes the
-// receiver, so the secret never signs a message for anyone else.
+// receiver and the body, because only someone who may read the secret may have it sign another message.
 func (c *Comparison) signingSecretRow(webhook *Object) *model.FormerSecretRow {
+	body, _ := webhook.Doc.Get("body").(string)
 	return &model.FormerSecretRow{
 		Site:      c.request.Site,
-		OwnerPath: fmt.Sprint(webhook.home, "/", webhook.Doc.Get("serverName")),
+		OwnerPath: fmt.Sprint(webhook.home, "/", webhook.Doc.Get("serverName"), "/", state.Digest([]byte(body))),
 		Setting:   model.SettingRow{Owner: model.Owner{OrgID: c.org.Row.ID}, Name: keySigningSecret},
 	}
 }

@@ -32,10 +32,13 @@ func (f *FormerSecretRow) Key() string {
 	return fmt.Sprintf("%s/%x", f.Setting.Owner.OrgID, sha256.Sum256(ToJSON(parts)))
 }
 
-// Ranges lists the secret under its organization, its owner's path and its setting.
+// Ranges lists the secret under its organization, its owner's path, and its setting's ID and key.
 func (f *FormerSecretRow) Ranges() []string {
 	orgID := f.Setting.Owner.OrgID
-	return []string{ObjectsOf(orgID), FormerSecretsAt(orgID, f.Site, f.OwnerPath), FormerSecretsOf(f.Setting.ID)}
+	return []string{
+		ObjectsOf(orgID), FormerSecretsAt(orgID, f.Site, f.OwnerPath), FormerSecretsOf(f.Setting.ID),
+		FormerSecretsNamed(f.Setting.Owner.ID, f.Setting.Name),
+	}
 }
 
 // Parent returns the organization.
@@ -48,6 +51,11 @@ func FormerSecretsAt(orgID, site, ownerPath string) string {
 
 // FormerSecretsOf returns the range of the former values of the setting with an ID.
 func FormerSecretsOf(settingID string) string { return "setting/" + settingID }
+
+// FormerSecretsNamed returns the range of the former values of a key at an owner, whichever path that owner had.
+func FormerSecretsNamed(ownerID, key string) string {
+	return fmt.Sprintf("key/%s/%x", ownerID, sha256.Sum256([]byte(key)))
+}
 
 // RestoredSecret is a generated secret that gets its earlier value back, because its site declares it again.
 type RestoredSecret struct {

@@ -230,6 +230,8 @@ type SiteRow struct {
 	// Generated has the sorted IDs of the settings in Objects that the site last declared with generate.
 	// An apply keeps their values, so changing them causes no warning.
 	Generated []string `json:"generated,omitempty"`
+	// Masked has the sorted IDs of the secret settings for which the site has only a mask.
+	Masked []string `json:"masked,omitempty"`
 	// FormerNames has the earlier names of the roles and environments that the site has renamed, by their IDs.
 	FormerNames map[string][]string `json:"formerNames,omitempty"`
 	// Fields has the fields that the site declares, by the IDs of the objects that it describes only in part. Every

@@ -86,6 +86,7 @@ type Ownership struct {
 	// These replace the fields of model.SiteRow.
 	Versions    map[string][]string
 	Generated   []string
+	Masked      []string
 	FormerNames map[string][]string
 	Fields      map[string]model.OwnedFields
 }
@@ -109,6 +110,7 @@ func Record(tx *state.Tx, orgID string, doc model.SiteRequest, owned Ownership, 
 	row.Objects = slices.Compact(row.Objects)
 	row.Versions = owned.Versions
 	row.Generated = slices.DeleteFunc(slices.Clone(owned.Generated), func(id string) bool { return !row.Owns(id) })
+	row.Masked = slices.DeleteFunc(slices.Clone(owned.Masked), func(id string) bool { return !row.Owns(id) })
 	row.FormerNames = maps.Clone(owned.FormerNames)
 	maps.DeleteFunc(row.FormerNames, func(id string, _ []string) bool { return !row.Owns(id) })
 	replaceFields(tx, row, owned.Fields)

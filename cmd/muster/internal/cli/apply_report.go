@@ -5,6 +5,7 @@ import (
 	"errors"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
@@ -35,7 +36,7 @@ func applyResult(s *session, err error) (model.ApplyResult, bool) {
 	switch status := exitStatus(err); {
 	case s.peek("dry-run") == "true", s.ctx.Err() != nil, status == exitUnreachable:
 		return model.ApplyResult{}, false
-	case isSuccess(err), errors.Is(err, errTimeout) && s.hasSeenSoak: // a soak takes its time on purpose
+	case isSuccess(err), errors.Is(err, errTimeout) && s.isSoaking && s.unfinished == nil: // a soak takes its time on purpose
 		return model.ApplyResult{State: model.ApplySucceeded}, true
 	case s.siteMistake != "":
 		return model.ApplyResult{State: model.ApplyRefused, Reason: s.siteMistake}, true
@@ -65,8 +66,15 @@ func mistakeReason(dir string, err error) string {
 func sendApplyReport(s *session, result model.ApplyResult) error {
 	// Most applies succeed, and have no problem to end.
 	if result.State == model.ApplySucceeded {
-		if problems, err := s.cl.ListSiteProblems(s.ctx, s.org); err != nil || len(problems) == 0 {
+		problems, err := s.cl.ListSiteProblems(s.ctx, s.org)
+		if err != nil || len(problems) == 0 {
 			return err
+		}
+
+		// A command that doesn't wait knows nothing about the hosts.
+		isOnHosts := func(p model.SiteProblem) bool { return p.Site == s.expected.Site && p.State != model.ApplyRefused }
+		if s.peek("detach") == "true" && slices.ContainsFunc(problems, isOnHosts) {
+			return nil
 		}
 	}
 

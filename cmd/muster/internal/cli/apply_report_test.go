@@ -125,6 +125,7 @@ func TestStatusShowsFailedAndBlockedApplies(t *testing.T) {
 	e.edit("muster.yaml", "hello", "hi")
 	hosts.Failing = []string{"h00"}
 	ci.expectWhile(hosts.Settle, apply, exitTasksFailed, "")
+	ci.ok(apply + " --detach --no-repair")
 	e.expectSiteProblem("shop  failed", "Dev/h00")
 
 	hosts.Failing = nil

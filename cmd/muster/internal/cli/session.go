@@ -40,7 +40,7 @@ type session struct {
 	paused    []map[string]string // path parameters of the hosts whose agents must confirm a pause
 
 	restartTimeout func() // makes the default timeout of the current wait start again
-	hasSeenSoak    bool   // the command has waited for the soak of a host
+	isSoaking      bool   // a host was in its soak when the command last asked
 
 	destroyed []model.SiteMachine // the site's machines that are being destroyed
 

@@ -189,6 +189,7 @@ func TestServerIsInstalledOnlyWithDestroy(t *testing.T) {
 	}
 
 	e.expectGreeting("hello")
+	e.expectSiteProblem("shop  blocked")
 	e.prints("plan --detailed-exitcode "+e.folder, exitDifferences, "its server may be in use")
 	e.prints("plan --destroy db1 "+e.folder, exitDone, "when it boots from the network; then install nginx\n")
 	e.prints("machine provision Dev/db1 --dry-run", exitDone, "planned once the machine has reported")
@@ -213,4 +214,18 @@ func TestMachineStaysWithoutDestroy(t *testing.T) {
 	e.expectNames("setting list --host Dev/db1", "port")
 	e.prints("plan --detailed-exitcode "+e.folder, exitDifferences, "Left alone:")
 	e.prints("apply --detach --destroy db1 "+e.folder, exitDone, "machine Dev/db1 is being deleted")
+}
+
+func TestSiteStillOwnsTheLabelsOfAMachineThatReturns(t *testing.T) {
+	t.Parallel()
+	const host = "Dev/db1: {machine: true, platform: rack, labels: {tier: db}}"
+	sh := newShellWith(t, nil, func(cfg *api.Config, _ string) { cfg.Machines = manualMachines{} })
+	e := sh.writeSite("muster.yaml", strings.Split(shopFile, "hosts:")[0],
+		"platforms.yaml", "rack: {driver: {className: "+model.FreeDriver+"}}", "hosts.yaml", host)
+	e.ok("apply --detach " + e.folder)
+	e.edit("hosts.yaml", host, "{}")
+	e.expect("apply --detach "+e.folder, exitWaitOver, "--destroy")
+	e.applyEdit("hosts.yaml", "{}", host)
+	e.applyEdit("hosts.yaml", "tier: db", "")
+	e.expectNames("host list -l tier=db")
 }

@@ -272,10 +272,12 @@ webhooks:
 	e.ok("secret set pw --generate --role db --detach")
 	password, signing := e.secretValue("pw --role db"), signingSecret()
 
-	e.declare("roles: {}").applyAsPlanned()
-	e.declare(strings.Replace(correct, "a.example", "b.example", 1)).applyAsPlanned()
-	if signingSecret() == signing {
-		t.Error("another receiver has got the signing secret")
+	for _, other := range []string{"b.example.org", "a.example.org, body: forged"} {
+		e.declare("roles: {}").applyAsPlanned()
+		e.declare(strings.Replace(correct, "a.example.org", other, 1)).applyAsPlanned()
+		if signingSecret() == signing {
+			t.Errorf("the webhook for %s has got the signing secret", other)
+		}
 	}
 
 	e.declare("roles: {}").applyAsPlanned()
@@ -306,4 +308,23 @@ func TestFirstApplyAfterARestoreGeneratesNoSecretUnlessForced(t *testing.T) {
 	e.db.Restore(t, backup)
 	e.ok("apply --detach " + e.declare(lab).folder)
 	e.ok("apply --detach " + e.declare(labWithToken).folder)
+}
+
+func TestRemovedSecretReturnsAfterItsOwnerWasRenamed(t *testing.T) {
+	t.Parallel()
+	e, old := siteWithToken(t)
+	e.declare("environments: {Lab: {}}").applyAsPlanned()
+	e.declare("environments: {Test: {renamedFrom: Lab}}").applyAsPlanned()
+	e.declare(strings.Replace(labWithToken, "Lab", "Test", 1)).applyAsPlanned()
+	e.expectSecret("token --env Test", old)
+}
+
+func TestLevelWithASecretThatTheSiteOnlyMasksIsNotDeleted(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).writeSite()
+	e.ok("apply --detach " + e.declare("environments: {Lab: {}}").folder)
+	e.ok("secret set token --generate --env Lab --detach")
+	e.declare("environments: {Lab: {settings: {token: !setting {value: '********', schema: {secret: true}}}}}")
+	e.ok("apply --detach " + e.folder)
+	e.declare("environments: {}").refuses("", exitConflict, "has the secret environments/Lab/settings/token")
 }

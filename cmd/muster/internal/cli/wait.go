@@ -184,8 +184,8 @@ func (s *session) waitForOutcome(ctx context.Context, r *report) error {
 		}
 
 		// The soak of an environment has no flag from which the command could know how long to wait.
-		if outcome.Soaking {
-			s.hasSeenSoak = true
+		s.isSoaking = outcome.Soaking
+		if s.isSoaking {
 			s.restartTimeout()
 		}
 
