@@ -13,6 +13,8 @@
 #   the old configuration [returns](../applications.md#risky-changes).
 # * You can switch `redis_appendonly`, or turn on `redis_save`, on a server with data: the running server writes the new files first.
 # * To change `dir` or the name of a data file in `redis_options`, stop Redis and move its files first. Otherwise the change is refused.
+# * To turn off both `redis_save` and `redis_appendonly`, or to make a server with keys a replica, stop Redis first. Otherwise the change is
+#   refused, because it loses the keys.
 # * Uninstalling keeps `/var/lib/redis`. **With `--purge`, Debian's package deletes it.**
 # * Redis recommends `vm.overcommit_memory: 1`, which you can put into `base_sysctl` of [base](base.md).
 #
@@ -125,18 +127,8 @@ files:
       ask() { if [ -n "$socket" ]; then redis-cli -s "$socket" "$@"; else redis-cli -p "$(value port $old)" "$@"; fi; }
       change() { reply=$(ask config set "$@"); [ "$reply" = OK ] || { echo "Redis refuses to change $1: $reply"; exit 1; }; }
 
-      # Redis starts empty if it doesn't find its files.
-      for default in dir=/var/lib/redis dbfilename=dump.rdb appenddirname=appendonlydir appendfilename=appendonly.aof; do
-        key=${default%=*}
-        [ "$(value $key $old | grep . || echo ${default#*=})" != "$(value $key "$1" | grep . || echo ${default#*=})" ] || continue
-        if systemctl -q is-active redis-server && [ "$(ask info keyspace | tr -d '\r')" != '# Keyspace' ]; then
-          echo "Redis would start without its keys, because $key changes: stop it, move its files, and apply again"
-          exit 1
-        fi
-      done
-
-      # At its start Redis reads either the log or the snapshot, so the running server must write the one that it will read.
-      # This is done here because only validate runs whenever the file is written, including for a correction.
+      has_keys() { systemctl -q is-active redis-server && [ "$(ask info keyspace | tr -d '\r')" != '# Keyspace' ]; }
+      is_replica() { grep -E '^(replicaof|slaveof) ' "$1" | tail -n 1 | grep -qiv ' no one$'; }
       storage() {
         if [ "$(value appendonly "$1")" = yes ]; then
           echo log
@@ -144,6 +136,31 @@ files:
           echo snapshot
         fi
       }
+
+      # Redis starts empty if it doesn't find its files.
+      for default in dir=/var/lib/redis dbfilename=dump.rdb appenddirname=appendonlydir appendfilename=appendonly.aof; do
+        key=${default%=*}
+        [ "$(value $key $old | grep . || echo ${default#*=})" != "$(value $key "$1" | grep . || echo ${default#*=})" ] || continue
+        if has_keys; then
+          echo "Redis would start without its keys, because $key changes: stop it, move its files, and apply again"
+          exit 1
+        fi
+      done
+
+      # Reverting one of these changes would not bring the keys back. A replica gets its keys from its primary again.
+      loss=
+      if is_replica "$1"; then
+        is_replica $old || loss='it becomes a replica'
+      elif [ -z "$(storage "$1")" ] && [ -n "$(storage $old)" ]; then
+        loss='redis_save is empty and redis_appendonly is false'
+      fi
+      if [ -n "$loss" ] && has_keys; then
+        echo "Redis would lose its keys, because $loss: if you don't need them, stop redis-server and apply again"
+        exit 1
+      fi
+
+      # At its start Redis reads either the log or the snapshot, so the running server must write the one that it will read.
+      # This is done here because only validate runs whenever the file is written, including for a correction.
       case $(storage "$1") in ''|"$(storage $old)") exit 0;; esac
       systemctl start redis-server
       if [ "$(value appendonly "$1")" = no ]; then

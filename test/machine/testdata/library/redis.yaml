@@ -34,8 +34,14 @@ steps:
     check: test "$(ask get third)" = 3; ask info persistence | grep aof_enabled:1
   - set: {redis_options: {appendfilename: other.aof}}
     fails: would start without its keys
-  - set: {redis_options: {}, redis_appendonly: false, redis_save: []}
-    check: ask ping
+  - set: {redis_options: {}, redis_save: [], redis_appendonly: false}
+    fails: would lose its keys
+  - set: {redis_appendonly: true, redis_options: {replicaof: 127.0.0.1 6380}}
+    fails: would lose its keys
+  - set: {redis_options: {}}
+  - run: systemctl stop redis-server
+    set: {redis_appendonly: false}
+    check: ask info persistence | grep aof_enabled:0
   - run: ask set fourth 4
     set: {redis_save: ["3600 1"]}
     check: test "$(ask get fourth)" = 4
