@@ -122,6 +122,33 @@ func TestKeptContentIsWrittenOnlyIfMissingAndSurvivesUninstall(t *testing.T) {
 	})
 }
 
+func TestLosingKeepContentOverwritesOnlyAnUnchangedFile(t *testing.T) {
+	t.Parallel()
+	withEditRig(t, func(r *editRig) {
+		r.installTemplate(`"parameters": [{"key": "keep", "value": true}],
+			"files": [{"name": "f", "path": "/db", "keepContent": "${keep}", "content": "${keep?c}"}]`)
+		r.set("keep", "false")
+		r.expectFacts("/db: false")
+
+		r.set("keep", "true")
+		r.w.Must(os.WriteFile(r.root+"/db", []byte("data"), 0))
+		r.set("keep", "false")
+		r.w.Reapply()
+		r.work()
+		r.expectFacts("/db: data")
+		if !strings.Contains(r.log.String(), "restore keepContent") {
+			t.Errorf("the change is not refused:\n%s", &r.log)
+		}
+
+		r.set("keep", "true")
+		r.w.Expect("READY IN_SYNC")
+
+		r.w.Must(os.Remove(r.root + "/db"))
+		r.set("keep", "false")
+		r.expectFacts("/db: false")
+	})
+}
+
 func TestRefusedContentKeepsOldFileAndHandlerRunsAfterTheRepair(t *testing.T) {
 	t.Parallel()
 	withEditRig(t, func(r *editRig) {

@@ -269,6 +269,10 @@ func (p *predictor) predictStep(ctx context.Context, num int, s wire.Step) (wire
 		return p.predictRelease(ctx, num, s)
 	}
 
+	if s.Want, err = p.change.Want(ctx, num); err != nil {
+		return wire.Prediction{}, err
+	}
+
 	// A Previewer can tell, without changing anything, that applying would fail.
 	s.Want = withoutValidator(s)
 	if previewer, ok := c.(resource.Previewer); ok {

@@ -39,6 +39,15 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 		return nil
 	}
 
+	// s is a copy, so the agent still watches for the declared attributes only.
+	if err := call.guard(ctx, "prepare", func(ctx context.Context) (err error) {
+		s.Want, err = ex.prepareWant(ctx, call.c, s)
+		return err
+	}); err != nil {
+		fail(r, err)
+		return nil
+	}
+
 	// A restart may also be left over from a drift correction or an earlier order that failed.
 	_, restartFailed := ex.a.enforcer.failedRestart(s.Type, s.Resource)
 	needsRestart := restartFailed || ex.dependencyChanged(s) ||
@@ -86,6 +95,25 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 	}
 
 	return ex.restart(ctx, call, s, begun, note, r)
+}
+
+// prepareWant checks a step against what was applied before, records what it newly manages, and returns the attributes
+// that it has to apply. After an error, the step must not run.
+func (ex *execution) prepareWant(ctx context.Context, c resource.Type, s step) (json.RawMessage, error) {
+	previous := ex.a.store.lastApplied(s.Type, s.Resource)
+	if err := resource.CheckTransition(ctx, c, s.Resource, previous, s.Want); err != nil {
+		return nil, err
+	}
+
+	if err := ex.owned.RecordMemberships(ctx, s.num); err != nil {
+		return nil, err
+	}
+
+	if err := ex.owned.ExtendRecord(ctx, s.num); err != nil {
+		return nil, err
+	}
+
+	return ex.owned.Want(ctx, s.num)
 }
 
 // prepareApply examines a resource before the first attempt to apply it, and returns the note to journal. hasWork is

@@ -56,6 +56,8 @@ type record struct {
 	// Undeclared marks a resource that no application declares: a parent directory, or a resource that was still in use
 	// when it was released.
 	Undeclared bool `json:"undeclared,omitempty"`
+
+	Memberships memberships `json:"memberships,omitzero"`
 }
 
 // Ledger stores the original states of resources in a directory: one record per resource, and copies of original file

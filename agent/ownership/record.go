@@ -1,6 +1,7 @@
 package ownership
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"path"
@@ -214,10 +215,9 @@ func (c *Change) recordParents(ctx context.Context, dir string) {
 // withAttributeNames returns names plus the names of the attributes that want sets. A release restores only these
 // attributes.
 func withAttributeNames(names []string, want json.RawMessage) []string {
-	var attributes map[string]json.RawMessage
-	_ = json.Unmarshal(want, &attributes) // the resource type refuses an invalid want
-	for name := range attributes {
-		if name != "ensure" && name != resourcetype.SecretsMember && !slices.Contains(names, name) {
+	for name, value := range attributesOf(want) {
+		isDeclared := name != "ensure" && name != resourcetype.SecretsMember && string(value) != "null"
+		if isDeclared && !slices.Contains(names, name) {
 			names = append(slices.Clip(names), name)
 		}
 	}
@@ -233,6 +233,29 @@ func (c *Change) Records(step int) bool {
 
 // Reach refreshes the record of a step's resource just before the step runs. After an error, the step must not run.
 func (c *Change) Reach(ctx context.Context, step int) error { return c.record(ctx, step, "") }
+
+// ExtendRecord records the parts that an edit adds to a step's resource, such as the files below a directory whose
+// permissions become recursive. After an error, the step must not run.
+func (c *Change) ExtendRecord(ctx context.Context, step int) error {
+	s := c.steps[step]
+	r, known := c.ledger.get(c.key(step))
+	merger, ok := c.types.Get(s.Type).(resource.Merger)
+	if !ok || !known || c.Records(step) || bytes.Equal(s.Want, c.watched(s.Type, s.Resource)) {
+		return nil
+	}
+
+	current, err := c.observe(ctx, r.key, s.Want)
+	if err != nil {
+		return err
+	}
+
+	if r.Original, err = merger.MergeOriginals(r.Original, current); err != nil {
+		return err
+	}
+
+	c.ledger.put(r)
+	return nil
+}
 
 // RecordAgain replaces the record of a step's resource after a release has changed that resource. The state recorded
 // earlier really belonged to the released resource.
@@ -292,6 +315,7 @@ func (c *Change) recordAppeared(ctx context.Context, step int, pkg string) {
 // It deletes the records of resources that were released (are no longer managed), and of resources that a failed order
 // did not affect. Otherwise, whatever somebody creates there later would be mistaken for the agent's work.
 func (c *Change) End(ctx context.Context, results []wire.StepResult) {
+	c.endMemberships(results)
 	for k, step := range c.first {
 		if status := results[step].Status; status != wire.StatusOK {
 			c.forgetIfUnaffected(ctx, k, step, status)
@@ -353,6 +377,7 @@ func (c *Change) endRelease(ctx context.Context, k key, step int, status wire.St
 		// that it is still known to be the agent's.
 		r.Undeclared = true
 		r.Stated = nil
+		r.Memberships = memberships{}
 		c.ledger.put(r)
 		c.dirs[k] = k.Type == directories
 	default:

@@ -20,6 +20,12 @@ type Restorer interface {
 	Restore(ctx context.Context, id string, r Release) (Plan, error)
 }
 
+// Merger is a Restorer whose resource may cover more of the machine after an edit.
+type Merger interface {
+	// MergeOriginals returns recorded, plus the parts that only current has. Both are results of Record.
+	MergeOriginals(recorded, current Original) (Original, error)
+}
+
 // Migrator is a resource type whose new version may convert data, so that the old version must not return.
 type Migrator interface {
 	// MayMigrate reports whether applying want would start other code on the resource's data.
@@ -122,6 +128,9 @@ type Change interface {
 	Recorded(resourceType string) []string
 	// Wanted returns the value that a step of the change applies to an attribute, or "".
 	Wanted(resourceType, id, attribute string) string
+	// DeclaresMemberships reports whether an application declares a user's groups or a group's members, or did so
+	// before the change.
+	DeclaresMemberships(resourceType, id string) bool
 	// Once calls compute the first time that a key is used in the change, and afterwards returns the same result.
 	Once(key string, compute func() (any, error)) (any, error)
 }

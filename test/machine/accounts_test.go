@@ -27,8 +27,11 @@ func TestRemovedAccessIsGoneAndHardeningApplies(t *testing.T) {
 
 	r.behavior("EmptyListRemovesTheLastGroup", removesLastGroup)
 	r.behavior("UserWithDataIsLockedAndCanReturn", locksRetainedUser)
+	r.behavior("DroppedListTakesBackOnlyItsOwnGrants", takesBackGrants)
+	r.behavior("DroppedUserReturnsWithWhatNobodyDeclared", returnsWithUndeclaredState)
 	r.behavior("RemovedUserLeavesNothingToInherit", leavesNothingToInherit)
 	r.behavior("AccountsPermissionsAndFactsOfAHardeningRole", hardens)
+	r.behavior("PermissionsThatBecameRecursiveAreRestored", restoresAddedMatches)
 	r.behavior("HandlersPrecedeLateCommandsAndOptionsSwitchOff", ordersHandlers)
 }
 
@@ -51,7 +54,6 @@ func (r *rig) setAdmins(admins string) string {
 
 func removesLastGroup(r *rig) {
 	r.setAdmins(`[{"name": "eve", "sudo": "none", "groups": ["sudo"]}]`)
-	r.setAdmins(`[{"name": "eve", "sudo": "none"}]`)
 	r.expect("id -Gn eve", "eve sudo")
 	r.setAdmins(`[{"name": "eve", "sudo": "none", "groups": []}]`)
 	r.contains(r.sh("sudo -l -U eve"), "not allowed")
@@ -79,6 +81,60 @@ func locksRetainedUser(r *rig) {
 
 	r.setAdmins(fay)
 	r.expect(fmt.Sprintf(sshAs, "fay")+"; passwd -S fay | cut -d' ' -f2", "in\nP")
+}
+
+func takesBackGrants(r *rig) {
+	const groups = "id -Gn kim | tr ' ' '\\n' | sort | xargs"
+	edit := func(app, user, group string) []string {
+		doc := fmt.Sprintf("users: [{name: kim, %s}]\ngroups: [{name: staff, %s}]", user, group)
+		return []string{"app", "edit", "-f", r.local(app+".yaml", doc)}
+	}
+
+	r.sh("useradd kim")
+	r.install(`{"format": 2, "name": "one", "users": [{"name": "kim"}]}`)
+	r.sh("usermod -G audio,video kim")
+	r.muster(edit("one", "groups: [audio, sudo]", "")...)
+	r.muster(edit("one", "", "")...)
+	r.expect(groups, "audio kim")
+
+	// From then on, the groups are unmanaged again.
+	r.sh("usermod -G games kim")
+	r.muster("host", "reapply", host)
+	r.muster(edit("one", "", "members: [kim]")...)
+	r.expect(groups, "games kim staff")
+	r.muster(edit("one", "", "")...)
+	r.expect(groups, "games kim")
+
+	// Another application that omits the list takes nothing back, and a membership stays while its group declares it.
+	r.muster(edit("one", "groups: [staff, sudo]", "")...)
+	r.install(`{"format": 2, "name": "two", "users": [{"name": "kim"}]}`)
+	r.expect(groups, "kim staff sudo")
+	r.muster(edit("one", "", "members: [kim]")...)
+	r.expect(groups, "kim staff")
+}
+
+func returnsWithUndeclaredState(r *rig) {
+	const state = "id -Gn lea; getent shadow lea max | cut -d: -f2,8; crontab -l -u max 2>&1 || true"
+	r.setAdmins(`[{"name": "lea"}, {"name": "max", "groups": ["sudo"]}]`)
+	r.sh("usermod -G audio -p '$6$own$choice' lea; echo '@daily true' | crontab -u max -")
+	before := r.sh(state)
+
+	r.setAdmins(`[]`)
+	r.expect("getent shadow lea max | cut -d: -f8; getent group audio | grep -c lea || true", "1\n1\n0")
+	r.setAdmins(`[{"name": "lea"}, {"name": "max"}]`)
+	r.expect(state, before)
+	r.expect("id -Gn max", "max")
+}
+
+func restoresAddedMatches(r *rig) {
+	const modes = "stat -c %a /srv/tree /srv/tree/file"
+	r.sh("install -d -m 755 /srv/tree; install -m 644 /dev/null /srv/tree/file")
+	r.muster("app", "create", "-f", r.local("tree.yaml", `permissions: [{path: /srv/tree, mode: "700"}]`))
+	r.muster("app", "install", "tree", host)
+	r.muster("app", "edit", "-f", r.local("tree.yaml", `permissions: [{path: /srv/tree, mode: "700", recursive: true}]`))
+	r.expect(modes, "700\n700")
+	r.muster("app", "uninstall", "tree", host)
+	r.expect(modes, "755\n644")
 }
 
 func leavesNothingToInherit(r *rig) {
@@ -154,6 +210,7 @@ func hardens(r *rig) {
 	r.sh("gpasswd -a bin team; install -m 666 /dev/null /etc/not-installed.conf")
 	r.waitMuster([]string{"drift", "list", host}, "groups/team", "/etc/not-installed.conf needs mode 0600")
 	r.muster("drift", "reapply", host)
+	r.sh("usermod -p '" + secretHash + "' deploy") // with its own password, the account would only be locked
 	r.muster("app", "uninstall", "hardening", host)
 	r.sh("! getent passwd deploy && ! getent group team && ! getent group cache && test $(stat -c %U /srv/drop) = daemon")
 }

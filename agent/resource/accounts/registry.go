@@ -58,6 +58,8 @@ type Retired struct {
 type Lock struct {
 	Expiry         string `json:"expiry,omitempty"`
 	PasswordLocked bool   `json:"passwordLocked,omitempty"`
+	// Groups lists the additional groups that the account has lost, except for the ones that applications declared.
+	Groups []string `json:"groups,omitempty"`
 }
 
 // readFile returns the content of a file, or nil if it is missing.

@@ -48,6 +48,27 @@ func (c *Type) Record(
 	return resource.Found(originals)
 }
 
+// MergeOriginals implements resource.Merger.
+func (*Type) MergeOriginals(recorded, current resource.Original) (resource.Original, error) {
+	var originals, matches []original
+	if err := errors.Join(recorded.Decode(&originals), current.Decode(&matches)); err != nil {
+		return resource.Original{}, err
+	}
+
+	known := map[string]bool{}
+	for _, old := range originals {
+		known[string(old.Path)] = true
+	}
+
+	for _, m := range matches {
+		if !known[string(m.Path)] {
+			originals = append(originals, m)
+		}
+	}
+
+	return resource.Found(originals)
+}
+
 // Restore implements resource.Restorer. It plans to restore the attributes of the matches that Record has found. Paths
 // that appeared later stay as they are.
 func (c *Type) Restore(_ context.Context, _ string, r resource.Release) (resource.Plan, error) {

@@ -94,6 +94,7 @@ type onlyRelease struct{ resourceType, id string }
 func (onlyRelease) Effect(context.Context, string, string) resource.Effect  { return resource.Stays }
 func (onlyRelease) Removed(context.Context, string) []string                { return nil }
 func (onlyRelease) Wanted(string, string, string) string                    { return "" }
+func (onlyRelease) DeclaresMemberships(string, string) bool                 { return false }
 func (onlyRelease) Once(_ string, compute func() (any, error)) (any, error) { return compute() }
 func (r onlyRelease) Recorded(resourceType string) []string                 { return r.Unwanted(resourceType) }
 

@@ -25,7 +25,7 @@ func (c *Type) delete(ctx context.Context, t tools, u sys.User, endsProcesses bo
 		return errors.New("root cannot be removed")
 	}
 
-	if err := c.lock(ctx, t, u.Name); err != nil {
+	if err := c.lock(ctx, t, u.Name, nil); err != nil {
 		return fmt.Errorf("lock the account before removing it: %w", err)
 	}
 
@@ -73,9 +73,7 @@ func (c *Type) deleteLocked(ctx context.Context, t tools, u sys.User, endsProces
 
 // renameCredentials changes the suffix of a user's crontab, and of the SSH key files in a home that only this user has.
 func (c *Type) renameCredentials(u sys.User, from, to string) error {
-	// Only root and crontab(1) can write to these directories.
-	for _, dir := range []string{"/var/spool/cron/crontabs", "/var/spool/cron/tabs", "/var/spool/cron"} {
-		name := path.Join(dir, u.Name)
+	for _, name := range crontabPaths(u.Name) {
 		if err := renameIfRegular(name+from, name+to); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -93,6 +91,11 @@ func (c *Type) renameCredentials(u sys.User, from, to string) error {
 	}
 
 	return nil
+}
+
+// crontabPaths returns where systems keep a user's crontab. Only root and crontab(1) can write to these directories.
+func crontabPaths(user string) []string {
+	return []string{"/var/spool/cron/crontabs/" + user, "/var/spool/cron/tabs/" + user, "/var/spool/cron/" + user}
 }
 
 func renameIfRegular(from, to string) error {
@@ -128,8 +131,9 @@ func lockedEntry(t tools, s sys.Shadow) sys.Shadow {
 	return s
 }
 
-// lock refuses all logins to an account, and records how to unlock it if an application declares it again.
-func (c *Type) lock(ctx context.Context, t tools, id string) error {
+// lock refuses all logins to an account, and records how to unlock it if an application declares it again. It then
+// also rejoins groups.
+func (c *Type) lock(ctx context.Context, t tools, id string, groups []string) error {
 	current, err := c.sys.Shadow(id)
 	registry, registryErr := accounts.ReadRegistry(c.sys)
 	if err := errors.Join(err, registryErr); err != nil {
@@ -137,7 +141,11 @@ func (c *Type) lock(ctx context.Context, t tools, id string) error {
 	}
 
 	if _, known := registry.Locked[id]; !known {
-		registry.Locked[id] = accounts.Lock{Expiry: current.Expiry, PasswordLocked: isPasswordLocked(current.Hash)}
+		registry.Locked[id] = accounts.Lock{
+			Expiry:         current.Expiry,
+			PasswordLocked: isPasswordLocked(current.Hash),
+			Groups:         groups,
+		}
 		if err := registry.Save(c.sys); err != nil {
 			return err
 		}
@@ -161,15 +169,15 @@ func (c *Type) forgetLock(id string) error {
 	return registry.Save(c.sys)
 }
 
-// planRetention plans the release of an account that the agent added, and that has to stay because it owns the path
-// data. Nobody can log in to it afterward, and it loses its additional groups.
-func (c *Type) planRetention(r resource.Release, current account, data string) (resource.Plan, error) {
+// planRetention plans the release of an account that the agent added, and that has to stay for a reason.
+// Nobody can log in to it afterward, and it loses its additional groups.
+func (c *Type) planRetention(r resource.Release, current account, reason string) (resource.Plan, error) {
 	t, err := c.tools()
 	if err != nil {
 		return resource.Plan{}, err
 	}
 
-	retention := resource.InUse("it owns " + data + ", so it is locked and has no additional groups")
+	retention := resource.InUse(reason + ", so it is locked and has no additional groups")
 	processes, err := listProcesses(current.UID)
 	if err != nil {
 		return resource.Plan{}, err
@@ -192,16 +200,17 @@ func (c *Type) planRetention(r resource.Release, current account, data string) (
 		return retention, nil
 	}
 
+	groups := undeclaredGroups(r, current)
 	retention.Do = func(ctx context.Context) error {
-		return c.withTools(ctx, func(t tools) error { return c.revoke(ctx, t, current, endsProcesses) })
+		return c.withTools(ctx, func(t tools) error { return c.revoke(ctx, t, current, groups, endsProcesses) })
 	}
 
 	return retention, nil
 }
 
-// revoke locks an account and removes it from its additional groups.
-func (c *Type) revoke(ctx context.Context, t tools, current account, endsProcesses bool) error {
-	if err := c.lock(ctx, t, current.Name); err != nil {
+// revoke locks an account and removes it from its additional groups. It rejoins undeclared when it is unlocked.
+func (c *Type) revoke(ctx context.Context, t tools, current account, undeclared []string, endsProcesses bool) error {
+	if err := c.lock(ctx, t, current.Name, undeclared); err != nil {
 		return err
 	}
 

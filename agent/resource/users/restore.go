@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
-	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
@@ -69,7 +68,7 @@ func (c *Type) account(ctx context.Context, id string) (a account, exists bool, 
 
 // Restore implements resource.Restorer. A user that existed before is never removed: it gets its attributes back, or is
 // recreated if the agent removed it. A user that the agent added is removed. Unless it is purged, it is only locked
-// while it owns managed files or a home with data.
+// while it owns managed files or a home with data, or has its own password or crontab.
 //
 // The agent calls it when no application declares the user any more.
 func (c *Type) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
@@ -106,8 +105,8 @@ func (c *Type) Restore(ctx context.Context, id string, release resource.Release)
 		return c.planAttributes(id, release, old, current)
 	}
 
-	if name := posix.Remaining(ctx, release.Change, c.sys.Lstat, "owner", id, current.UID); name != "" && !release.Purge {
-		return c.planRetention(release, current, name)
+	if reason := c.retentionReason(ctx, release, current); reason != "" && !release.Purge {
+		return c.planRetention(release, current, reason)
 	}
 
 	// Deleting a user also deletes the group with its name. Keep that group if it existed before or is a resource itself.

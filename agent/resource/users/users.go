@@ -111,7 +111,13 @@ func (c *Type) plan(ctx context.Context, id string, raw json.RawMessage) (plan, 
 		p.gid = g.GID
 	}
 
-	for _, name := range w.Groups {
+	if p.Groups == nil {
+		if p.Groups, err = c.groupsAfterUnlock(id); err != nil {
+			return p, err
+		}
+	}
+
+	for _, name := range p.Groups {
 		if name == "" {
 			continue
 		}
