@@ -94,6 +94,7 @@ func takesBackGrants(r *rig) {
 	r.install(`{"format": 2, "name": "one", "users": [{"name": "kim"}]}`)
 	r.sh("usermod -G audio,video kim")
 	r.muster(edit("one", "groups: [audio, sudo]", "")...)
+	r.contains(r.muster(append(edit("one", "", ""), "--dry-run")...), `to ["audio"]`)
 	r.muster(edit("one", "", "")...)
 	r.expect(groups, "audio kim")
 
@@ -111,6 +112,12 @@ func takesBackGrants(r *rig) {
 	r.expect(groups, "kim staff sudo")
 	r.muster(edit("one", "", "members: [kim]")...)
 	r.expect(groups, "kim staff")
+
+	// In ComodIT's format, an empty list changes nothing.
+	r.install(`{"name": "old", "users": [{"name": "ned", "groups": ["games"]}]}`)
+	r.muster("app", "edit", "old", "-f", r.local("old.json", `{"users": [{"name": "ned", "groups": []}]}`))
+	r.muster("host", "reapply", host)
+	r.expect("id -Gn ned", "ned games")
 }
 
 func returnsWithUndeclaredState(r *rig) {

@@ -144,6 +144,12 @@ func (q *Inquiry) taskToSend(task *model.Task, offset int) model.Task {
 		stripped.Want = task.Want
 	}
 
+	// The agent takes memberships back when the application that has granted them no longer lists any.
+	if task.Type == model.TypeUsers || task.Type == model.TypeGroups {
+		stripped.Origin = task.Origin
+		stripped.Monitor = task.Monitor
+	}
+
 	// A release removes or restores a resource. Its Restart list has indexes of tasks within the change, which move in
 	// the joined list.
 	if task.Verb == plan.VerbRelease {

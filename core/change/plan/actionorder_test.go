@@ -44,7 +44,10 @@ func TestAccountsWaitForPackagesOnlyIfTheyMayNeedThem(t *testing.T) {
 
 func TestEmptyListOfGroupsIsManagedOnlyInFormat2(t *testing.T) {
 	t.Parallel()
-	for format, want := range map[string]string{"1": `{"ensure":"present"}`, "2": `{"ensure":"present","groups":[]}`} {
+	for format, want := range map[string]string{
+		"1": `{"ensure":"present","groups":null}`,
+		"2": `{"ensure":"present","groups":[]}`,
+	} {
 		w := newAdapting(t, `{"format": `+format+`, "name": "a", "users": [{"name": "u", "groups": []}]}`)
 		if got := string(w.Open(w.HostID)[0].Tasks[0].Want); got != want {
 			t.Errorf("format %s: %s, want %s", format, got, want)

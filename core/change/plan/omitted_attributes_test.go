@@ -94,8 +94,8 @@ func TestFalseAttributesOfUserReachAgent(t *testing.T) {
 		return err
 	})
 
-	if got := wants(w, h); got[0] != `{"createHome":false,"ensure":"present"}` ||
-		got[1] != `{"ensure":"present"}` || got[2] != `{"ensure":"present"}` {
+	if got := wants(w, h); got[0] != `{"createHome":false,"ensure":"present","groups":null}` ||
+		got[1] != `{"ensure":"present","groups":null}` || got[2] != got[1] {
 		t.Errorf("got %s", got)
 	}
 }

@@ -448,6 +448,8 @@ func (p *planner) apply(res model.Resource) {
 			err = p.entry(res, &task, want)
 		case *model.GroupResource:
 			p.addJoiningMembers(res, want)
+		case *model.UserResource:
+			p.keepIgnoredGroups(res, want)
 		}
 
 		if err != nil {
@@ -671,6 +673,14 @@ func (p *planner) addJoiningMembers(group *model.GroupResource, want map[string]
 
 	if len(joining) > 0 {
 		want["joining"] = joining
+	}
+}
+
+// keepIgnoredGroups sends null for an empty list of groups that has to be ignored. If the list were missing, the agent
+// would take back the groups that it has granted.
+func (p *planner) keepIgnoredGroups(user *model.UserResource, want map[string]any) {
+	if p.app.Document.Behavior.IgnoresEmptyGroups && user.Ensure != model.Absent && user.Groups == nil {
+		want["groups"] = nil
 	}
 }
 

@@ -45,7 +45,7 @@ func TestInstallPlan(t *testing.T) {
 
 	for i, wantJSON := range map[int]string{
 		0: `{"ensure":"present","gid":7}`,
-		1: `{"createHome":true,"ensure":"present","home":"/home/u","loginGroup":"g","password":"$6$x$y"}`,
+		1: `{"createHome":true,"ensure":"present","groups":null,"home":"/home/u","loginGroup":"g","password":"$6$x$y"}`,
 		2: `{"ensure":"present"}`,
 		3: `{"ensure":"present","mode":"755"}`,
 		4: `{"ensure":"present","mode":"644","owner":"root"}`,
@@ -94,7 +94,7 @@ func TestClearPasswordIsHashedOnce(t *testing.T) {
 			t.Errorf("task %+v wants %s", c.Tasks[0], wants[0])
 		}
 
-		if got := string(c.Tasks[1].Want); got != `{"ensure":"present","password":"!"}` {
+		if got := string(c.Tasks[1].Want); got != `{"ensure":"present","groups":null,"password":"!"}` {
 			t.Errorf("a locked account: %s", got)
 		}
 

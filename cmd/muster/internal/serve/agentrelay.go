@@ -166,6 +166,8 @@ func (a agentAPI) Preview(ctx context.Context, hostID string, tasks []model.Task
 			Restart:  t.Restart,
 			Purge:    t.Purge,
 			Dropped:  t.Dropped,
+			Monitor:  t.Monitor,
+			Origin:   wire.Origin{Application: t.Origin.Application},
 		}
 	}
 
