@@ -23,7 +23,7 @@ func (c *Comparison) refuseLostSecrets(local *Tree) {
 	if names := slices.Concat(c.newGeneratedSettings(), c.newGeneratedParameters(local)); len(names) > 0 {
 		c.Refusal = model.Errorf(model.Conflict, "the cluster was restored, and this would generate secrets that hosts "+
 			"may already have: %s; nothing was done: save their values from the hosts, as the runbook \"After a restore\" "+
-			"describes, and then apply with --force", model.SomeNames(names))
+			"describes, or pass --force to generate new ones", model.SomeNames(names))
 	}
 }
 

@@ -36,7 +36,7 @@ func applyResult(s *session, err error) (model.ApplyResult, bool) {
 	switch status := exitStatus(err); {
 	case s.peek("dry-run") == "true", s.ctx.Err() != nil, status == exitUnreachable:
 		return model.ApplyResult{}, false
-	case isSuccess(err), errors.Is(err, errTimeout) && s.isSoaking && s.unfinished == nil: // a soak takes its time on purpose
+	case isSuccess(err), errors.Is(err, errTimeout) && s.isSoaking && s.unfinished == nil: // a soak is no problem
 		return model.ApplyResult{State: model.ApplySucceeded}, true
 	case s.siteMistake != "":
 		return model.ApplyResult{State: model.ApplyRefused, Reason: s.siteMistake}, true

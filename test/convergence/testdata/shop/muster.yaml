@@ -59,6 +59,6 @@ webhooks:
 notifications:
   chat:
     channel: url
-    value: '{"url": "https://chat.example.org/hooks/shop"}'
+    value: '{"webHookUrl": "https://chat.example.org/hooks/shop"}'
     notifiableViews:
       - {actionType: offline, active: true}
