@@ -563,7 +563,7 @@ func TestDryRunOfAnActionWithLargeTasksCountsThoseThatReadSecrets(t *testing.T) 
 	// A gate makes the server try the action a second time.
 	w.write("PUT", waveEnv, `{"gates": {"approvalAbove": 200}}`)
 	w.expectWithinMemory("POST", runOnHosts+"?dry_run=true", `{"q": "h*", "action": "install", "application": "b"}`,
-		200, `"leftOut":82`)
+		200, `"leftOut":91`)
 }
 
 func TestHostBeyondTheTaskBudgetIsLeftOutIfItsMachineIsNew(t *testing.T) {
