@@ -109,6 +109,10 @@ func (ex *execution) prepareWant(ctx context.Context, c resource.Type, s step) (
 		return nil, err
 	}
 
+	if err := ex.owned.RecordAttributes(ctx, s.num); err != nil {
+		return nil, err
+	}
+
 	if err := ex.owned.ExtendRecord(ctx, s.num); err != nil {
 		return nil, err
 	}

@@ -57,7 +57,8 @@ type record struct {
 	// when it was released.
 	Undeclared bool `json:"undeclared,omitempty"`
 
-	Memberships memberships `json:"memberships,omitzero"`
+	Memberships memberships            `json:"memberships,omitzero"`
+	Attributes  map[string]declaration `json:"attributes,omitempty"`
 }
 
 // Ledger stores the original states of resources in a directory: one record per resource, and copies of original file

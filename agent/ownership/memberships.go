@@ -72,10 +72,10 @@ func (c *Change) RecordMemberships(ctx context.Context, step int) (err error) {
 	return nil
 }
 
-// Want returns the attributes that a step has to apply. They are the step's own, unless the last application stops
-// declaring a user's groups or a group's members. Want then adds that list once more, without the memberships that it
-// has granted. A list that is null instead of missing leaves the memberships as they are.
-func (c *Change) Want(ctx context.Context, step int) (json.RawMessage, error) {
+// wantWithMemberships returns a step's attributes. If the last application stops declaring a user's groups or a group's
+// members, it adds that list once more, without the memberships that it has granted. A list that is null instead of
+// missing leaves the memberships as they are.
+func (c *Change) wantWithMemberships(ctx context.Context, step int) (json.RawMessage, error) {
 	s := c.steps[step]
 	r, _ := c.ledger.get(c.key(step))
 	if !c.dropsMemberships(r) || c.Wanted(s.Type, s.Resource, "ensure") == resource.Absent {

@@ -25,6 +25,7 @@ type Change struct {
 	types    resource.Set
 	order    string
 	steps    []*wire.Step
+	applying map[key][]*wire.Step // steps that apply each resource
 	watched  Watched
 	undo     bool                // the ledger has snapshots
 	families map[key]*candidates // by key.family; nil until it is needed
@@ -53,6 +54,7 @@ func (l *Ledger) Change(types resource.Set, watched Watched, order string, steps
 		watched:  watched,
 		order:    order,
 		steps:    steps,
+		applying: map[key][]*wire.Step{},
 		first:    map[key]int{},
 		dirs:     map[key]bool{},
 		releases: map[key]int{},
@@ -61,6 +63,12 @@ func (l *Ledger) Change(types resource.Set, watched Watched, order string, steps
 		inUse:    map[key]bool{},
 		unwanted: map[string][]string{},
 		once:     map[string]func() (any, error){},
+	}
+
+	for i, s := range steps {
+		if s.Verb == wire.VerbApply {
+			c.applying[c.key(i)] = append(c.applying[c.key(i)], s)
+		}
 	}
 
 	c.indexReleases()
@@ -165,6 +173,7 @@ func (c *Change) record(ctx context.Context, step int, pkg string) error {
 	r.Added = r.Added || !now.Exists // missing at any point means that this order adds it
 	r.Order = c.order
 	r.Stated = withAttributeNames(r.Stated, c.steps[step].Want)
+	c.addDeclarations(&r, c.steps[step], nil) // in RecordAttributes, it would cost a sync per step
 	c.ledger.put(r)
 	return nil
 }
@@ -316,6 +325,10 @@ func (c *Change) recordAppeared(ctx context.Context, step int, pkg string) {
 // did not affect. Otherwise, whatever somebody creates there later would be mistaken for the agent's work.
 func (c *Change) End(ctx context.Context, results []wire.StepResult) {
 	c.endMemberships(results)
+	for step := range c.steps {
+		c.endDeclarations(ctx, step, results[step].Status)
+	}
+
 	for k, step := range c.first {
 		if status := results[step].Status; status != wire.StatusOK {
 			c.forgetIfUnaffected(ctx, k, step, status)
@@ -378,6 +391,7 @@ func (c *Change) endRelease(ctx context.Context, k key, step int, status wire.St
 		r.Undeclared = true
 		r.Stated = nil
 		r.Memberships = memberships{}
+		r.Attributes = nil
 		c.ledger.put(r)
 		c.dirs[k] = k.Type == directories
 	default:

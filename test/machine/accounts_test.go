@@ -28,6 +28,7 @@ func TestRemovedAccessIsGoneAndHardeningApplies(t *testing.T) {
 	r.behavior("EmptyListRemovesTheLastGroup", removesLastGroup)
 	r.behavior("UserWithDataIsLockedAndCanReturn", locksRetainedUser)
 	r.behavior("DroppedListTakesBackOnlyItsOwnGrants", takesBackGrants)
+	r.behavior("AddedAttributesAreReverted", revertsAddedAttributes)
 	r.behavior("DroppedUserReturnsWithWhatNobodyDeclared", returnsWithUndeclaredState)
 	r.behavior("RemovedUserLeavesNothingToInherit", leavesNothingToInherit)
 	r.behavior("AccountsPermissionsAndFactsOfAHardeningRole", hardens)
@@ -118,6 +119,41 @@ func takesBackGrants(r *rig) {
 	r.muster("app", "edit", "old", "-f", r.local("old.json", `{"users": [{"name": "ned", "groups": []}]}`))
 	r.muster("host", "reapply", host)
 	r.expect("id -Gn ned", "ned games")
+}
+
+func revertsAddedAttributes(r *rig) {
+	const (
+		state = "getent passwd pat; getent shadow pat | cut -d: -f2,4-; ls ~pat; stat -c %a /etc/pat"
+		doc   = "users: [{name: pat, %s}]\nfiles: [{path: /etc/pat, content: x, %s}]"
+	)
+	edit := func(user, file string, flags ...string) string {
+		return r.muster(append([]string{"app", "edit", "-f", r.local("pat.yaml", fmt.Sprintf(doc, user, file))}, flags...)...)
+	}
+
+	r.muster("app", "create", "-f", r.local("pat.yaml", fmt.Sprintf(doc, "", "")))
+	r.muster("app", "install", "pat", host)
+	r.sh("usermod -p '$6$own$choice' -e 2099-01-01 pat; touch ~pat/data")
+	before := r.sh(state)
+	edit(`expires: "2020-01-01", home: /srv/pat, shell: /bin/false, loginGroup: games, passwordMaxDays: 1`, `mode: "666"`)
+	plan := edit("", "", "--dry-run")
+	edit("", "")
+	r.expect(state, before)
+	r.contains(plan, "2099-01-01")
+	r.contains(plan, "0644")
+
+	// A lock and an expiry share a field, so neither may count as what the other has replaced.
+	edit("accountLocked: true", "")
+	edit(`accountLocked: true, expires: "2020-01-01"`, "")
+	edit(`expires: "2020-01-01"`, "")
+	edit("", "")
+	r.expect(state, before)
+
+	// A password that was already locked stays locked.
+	r.sh("passwd -l pat")
+	before = r.sh(state)
+	edit("accountLocked: true", "")
+	edit("", "")
+	r.expect(state, before)
 }
 
 func returnsWithUndeclaredState(r *rig) {

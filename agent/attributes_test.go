@@ -1,0 +1,126 @@
+package agent
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// installPaths installs an application with the file /f and the directory /d, and returns a function that restarts the
+// agent and edits their attributes. The attribute "fail" makes the change roll back.
+func (r *editRig) installPaths(name, attributes string) (edit func(attributes string)) {
+	const template = `"mode": "${APP.mode!''}", "owner": "${APP.owner!''}", "group": "${APP.group!''}"`
+	r.w.App(strings.ReplaceAll(`{"format": 2, "name": "APP", "risky": true,
+		"parameters": [{"key": "APP", "value": {`+attributes+`}}],
+		"directories": [{"name": "d", "path": "/d", `+template+`}],
+		"files": [{"name": "f", "path": "/f", "content": "x", `+template+`},
+			{"name": "z", "path": "/z", "content": "x", "owner": "${APP.fail!''}"}]}`, "APP", name))
+	r.w.Do(r.w.Install(r.w.HostID, name))
+	r.work()
+	return func(attributes string) {
+		r.perform(operation{kind: "restart"})
+		r.set(name, "{"+attributes+"}")
+	}
+}
+
+// expectPaths checks /f and /d. format receives the mode, the UID and the GID.
+func (r *editRig) expectPaths(format, file, directory string) {
+	r.w.T.Helper()
+	for name, want := range map[string]string{"/f": file, "/d": directory} {
+		var info syscall.Stat_t
+		r.w.Must(syscall.Stat(r.root+name, &info))
+		if got := fmt.Sprintf(format, info.Mode&0o7777, info.Uid, info.Gid); got != want {
+			r.w.T.Fatalf("%s has %s, want %s after\n%s", name, got, want, &r.log)
+		}
+	}
+}
+
+func (r *editRig) expectModes(file, directory string) {
+	r.w.T.Helper()
+	r.expectPaths("%[1]o", file, directory)
+}
+
+func TestAddedModeIsRevertedOnce(t *testing.T) {
+	t.Parallel()
+	withEditRig(t, func(r *editRig) {
+		edit := r.installPaths("one", "")
+		edit(`"mode": "777"`)
+		edit(`"mode": "770"`)
+		edit("")
+		r.expectModes("644", "755")
+
+		r.w.Must(os.Chmod(r.root+"/f", 0o600))
+		r.perform(operation{kind: "reapply"})
+		edit(`"mode": "777"`)
+		edit("")
+		r.expectModes("600", "755")
+	})
+}
+
+func TestModeThatWasAlwaysDeclaredStays(t *testing.T) {
+	t.Parallel()
+	withEditRig(t, func(r *editRig) {
+		r.editByHand("/f")
+		edit := r.installPaths("one", `"mode": "750"`)
+		edit(`"mode": "700"`)
+		edit("")
+		r.expectModes("700", "700")
+	})
+}
+
+func TestAddedModeStaysWhileAnApplicationDeclaresIt(t *testing.T) {
+	t.Parallel()
+	withEditRig(t, func(r *editRig) {
+		editOne := r.installPaths("one", "")
+		editOne(`"mode": "700"`)
+		editTwo := r.installPaths("two", "")
+		r.expectModes("700", "700")
+		editTwo(`"mode": "700"`)
+		editOne("")
+		r.expectModes("700", "700")
+		editTwo("")
+		r.expectModes("644", "755")
+	})
+}
+
+func TestRolledBackEditNeitherAddsNorDropsAMode(t *testing.T) {
+	t.Parallel()
+	withEditRig(t, func(r *editRig) {
+		edit := r.installPaths("one", "")
+		edit(`"mode": "777", "fail": "yes"`)
+		r.expectModes("644", "755")
+		r.w.Must(os.Chmod(r.root+"/f", 0o600))
+		edit(`"mode": "777"`)
+		edit(`"fail": "yes"`)
+		r.expectModes("777", "777")
+		edit("")
+		r.expectModes("600", "755")
+	})
+}
+
+func TestAddedOwnerIsRevertedUnlessTheAccountIsGone(t *testing.T) {
+	t.Parallel()
+	if os.Geteuid() != 0 {
+		t.Skip("only root can change owners")
+	}
+
+	withEditRig(t, func(r *editRig) {
+		const added = `"owner": "7", "group": "8", "mode": "700"`
+		edit := r.installPaths("one", "")
+		r.w.Must(os.WriteFile(r.root+"/etc/passwd", []byte("old:x:5:5::/:/bin/sh\n"), 0o644))
+		r.w.Must(os.Chown(r.root+"/f", 5, 6))
+		r.w.Must(syscall.Chmod(r.root+"/f", 0o4777))
+		edit(added)
+		edit("")
+		r.expectPaths("%o %d:%d", "4777 5:6", "755 0:0")
+
+		// The earlier owner has chosen that mode, and must not decide who can act as another account.
+		edit(added)
+		r.w.Must(os.WriteFile(r.root+"/etc/passwd", nil, 0o644))
+		edit("")
+		r.expectPaths("%o %d:%d", "755 7:6", "755 0:0")
+		r.w.Expect("READY IN_SYNC")
+	})
+}
