@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/agent/edits"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
 )
@@ -189,7 +190,7 @@ func (a *Agent) applyRepair(
 	}
 
 	err = a.runRepair(ctx, r, want, func(call caller) (err error) {
-		diff, err = a.keepingEdits(call, r.id, false, editNote).apply(ctx, r.id, want)
+		diff, err = a.keepingEdits(call, edits.Step{ID: r.id}, editNote).apply(ctx, r.id, want)
 		return err
 	})
 	if err != nil {

@@ -232,6 +232,7 @@ func (r *editRig) work() {
 	for _, c := range w.Open(w.HostID) {
 		o := w.Order(w.HostID, model.NewID())
 		order := wire.Order{ID: o.ID, Sequence: o.Sequence, Expires: time.Now().Add(time.Hour), Teardown: c.Teardown}
+		order.Epoch = o.Epoch
 		var digests []string
 		for _, catalog := range c.Catalogs {
 			order.Catalogs = append(order.Catalogs, wire.Catalog{Digest: catalog.Digest, Steps: catalog.Tasks})

@@ -211,7 +211,7 @@ func (ex *execution) afterStep(
 	// A step may still be reverted if its order runs as a trial, or if it removed a resource to make room
 	// for a replacement that may yet fail. The watched state then changes only when the order ends.
 	if ex.trial == nil && !s.awaitsSuccessor() {
-		if err := ex.a.updateWatch(ctx, s, result.Status); err != nil {
+		if err := ex.updateWatch(ctx, s, result.Status); err != nil {
 			return err
 		}
 
@@ -754,7 +754,8 @@ func (ex *execution) dependencyChanged(s step) bool {
 // updateWatch starts or stops watching a step's resource for drift, according to the step and its status. After a
 // failed or skipped apply, the agent keeps watching for the previous desired state, because a state that never reached
 // the machine is not drift. It returns an error only if the journal cannot be written.
-func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) error {
+func (ex *execution) updateWatch(ctx context.Context, s step, status wire.Status) error {
+	a := ex.a
 	w := a.watches.get(s.Type)
 
 	// s.Fail is set if the step's template could not be rendered, in which case it has no desired state to watch for.
@@ -788,6 +789,7 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 			Content:  s.Content,
 			Origin:   s.Origin,
 			Notifies: s.Notifies,
+			Epoch:    ex.order.Epoch,
 		}) {
 			w.idsChanged()
 		}

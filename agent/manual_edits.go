@@ -14,12 +14,18 @@ func (ex *execution) keepingEdits(call caller, s step, note *string) caller {
 		return call
 	}
 
-	return ex.a.keepingEdits(call, s.Resource, ex.owned.Records(s.num), note)
+	last, isWatched := ex.a.store.get(s.Type, s.Resource)
+	return ex.a.keepingEdits(call, edits.Step{
+		ID:              s.Resource,
+		IsRecorded:      ex.owned.Records(s.num),
+		PredatesRestore: isWatched && last.Epoch < ex.order.Epoch,
+	}, note)
 }
 
-// keepingEdits is like execution.keepingEdits, for the resource id. isRecorded is as in edits.Step.
-func (a *Agent) keepingEdits(call caller, id string, isRecorded bool, note *string) caller {
-	subject := edits.Step{Type: call.c, ID: id, Last: a.store.lastApplied(call.c.Name(), id), IsRecorded: isRecorded}
+// keepingEdits is like execution.keepingEdits, for any resource. It fills in the Type and Last of subject.
+func (a *Agent) keepingEdits(call caller, subject edits.Step, note *string) caller {
+	subject.Type = call.c
+	subject.Last = a.store.lastApplied(call.c.Name(), subject.ID)
 	call.protect = func(ctx context.Context, change func(context.Context) error) error {
 		added, err := a.edits.Protect(ctx, subject, change)
 		*note = joinNotes(*note, added)

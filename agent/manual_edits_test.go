@@ -195,7 +195,9 @@ func TestCorrectionSavesAManualEdit(t *testing.T) {
 		r.perform(operation{kind: "install"})
 		groups := []wire.RuleGroup{{Rule: wire.Rule{Attempts: 1}, Type: filesType, Resources: []string{managedFile}}}
 		rules := &wire.Rules{Applications: [][]wire.RuleGroup{groups}}
-		r.agent.handlePolicy(wire.Policy{Agent: r.agent.identity.Agent, Issued: time.Now(), Digest: "1", Rules: rules})
+		policy := wire.Policy{Agent: r.agent.identity.Agent, Issued: time.Now(), Digest: "1", Rules: rules}
+		policy.Epoch = r.w.DB.Local().Epoch()
+		r.agent.handlePolicy(policy)
 		advanceTime(time.Minute)
 
 		r.editByHand(managedFile)

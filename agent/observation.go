@@ -166,7 +166,7 @@ func (ex *execution) observe(ctx context.Context) error {
 			continue
 		}
 
-		if err := ex.a.updateWatch(ctx, ex.steps[num], r.Status); err != nil {
+		if err := ex.updateWatch(ctx, ex.steps[num], r.Status); err != nil {
 			return err
 		}
 	}

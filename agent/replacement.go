@@ -194,7 +194,7 @@ func (ex *execution) callLocked(ctx context.Context, s step, f func(call caller)
 func (ex *execution) endReleases(ctx context.Context) error {
 	for i, s := range ex.steps {
 		if s.awaitsSuccessor() && ex.results[i].Status == wire.StatusOK {
-			if err := ex.a.updateWatch(ctx, s, wire.StatusOK); err != nil {
+			if err := ex.updateWatch(ctx, s, wire.StatusOK); err != nil {
 				return err
 			}
 		}

@@ -25,6 +25,7 @@ type expectation struct {
 	Content  string          `json:"content,omitempty"` // digest of a file's content, which Want also has
 	Origin   wire.Origin     `json:"origin"`
 	Notifies []string        `json:"notifies,omitempty"` // of the step that applied it
+	Epoch    uint64          `json:"epoch,omitempty"`    // of the order that applied it
 }
 
 // maxCachedCatalogs is how many catalogs are kept after their orders, as the same ones are often applied again.
@@ -181,7 +182,8 @@ func (s *store) put(x expectation) (isNew bool) {
 
 	old, ok := s.expected[x.Type][x.Resource]
 	isSameState := string(old.Want) == string(x.Want) && old.Content == x.Content
-	if ok && isSameState && old.Origin == x.Origin && slices.Equal(old.Notifies, x.Notifies) {
+	isSameSource := old.Origin == x.Origin && old.Epoch == x.Epoch
+	if ok && isSameState && isSameSource && slices.Equal(old.Notifies, x.Notifies) {
 		return false
 	}
 

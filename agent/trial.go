@@ -204,7 +204,7 @@ func (ex *execution) endWatches(ctx context.Context) error {
 			continue
 		}
 
-		if err := ex.a.updateWatch(ctx, s, status); err != nil {
+		if err := ex.updateWatch(ctx, s, status); err != nil {
 			return err
 		}
 	}

@@ -33,6 +33,9 @@ type Step struct {
 	Last json.RawMessage
 	// IsRecorded says that the agent has just recorded the resource's original, which an uninstall restores.
 	IsRecorded bool
+	// PredatesRestore says that Last was applied before the cluster was restored from a backup. The machine may then have
+	// the only copy of what the agent wrote.
+	PredatesRestore bool
 	// IsRollback says that the step must go ahead even without a copy, because the machine may be cut off.
 	IsRollback bool
 }
@@ -84,15 +87,18 @@ func (k *Keeper) LastApplied() (last json.RawMessage, needsCopy bool) {
 	return k.step.Last, !k.step.IsRecorded
 }
 
+// PredatesRestore reports whether even the content that the agent wrote needs a copy.
+func (k *Keeper) PredatesRestore() bool { return k != nil && k.step.PredatesRestore }
+
 // Opener is the part of the machine that a Keeper uses.
 type Opener interface {
 	OpenToCopy(name string) (f *os.File, writer string, err error)
 }
 
 // SaveIfDrifted is like Save, for a resource type that doesn't know what it has written. It does nothing if the
-// resource was as the agent had left it.
+// resource was as the agent had left it, unless that was before a restore.
 func (k *Keeper) SaveIfDrifted(m Opener, name string) error {
-	if last, needsCopy := k.LastApplied(); !needsCopy || (last != nil && !k.hasDrifted) {
+	if last, needsCopy := k.LastApplied(); !needsCopy || (last != nil && !k.hasDrifted && !k.PredatesRestore()) {
 		return nil
 	}
 
@@ -172,11 +178,16 @@ func (k *Keeper) note() string {
 		parts[0] += fmt.Sprintf(" and of %d more", len(k.losses)-1)
 	}
 
+	kind := "edited"
+	if k.PredatesRestore() {
+		kind = "pre-restore"
+	}
+
 	for _, dir := range slices.Sorted(maps.Keys(k.copies)) {
 		if names := k.copies[dir]; len(names) == 1 {
-			parts = append(parts, "saved the edited file as "+dir+names[0])
+			parts = append(parts, "saved the "+kind+" file as "+dir+names[0])
 		} else {
-			parts = append(parts, fmt.Sprintf("saved %d edited files in %s", len(names), dir))
+			parts = append(parts, fmt.Sprintf("saved %d %s files in %s", len(names), kind, dir))
 		}
 	}
 

@@ -10,7 +10,7 @@ import (
 )
 
 // saveEdit saves a copy of a file that is about to be deleted, or replaced with the content next. It does nothing if
-// the file has that content already, or the content that the agent has last written.
+// the file has that content already, or the content that the agent has last written and the server still knows.
 func (c *Type) saveEdit(ctx context.Context, id string, next []byte) error {
 	keeper := edits.From(ctx)
 	last, needsCopy := keeper.LastApplied()
@@ -25,7 +25,8 @@ func (c *Type) saveEdit(ctx context.Context, id string, next []byte) error {
 	}
 
 	_, digest, err := c.sys.Inspect(ctx, id, maxCopy)
-	if err == nil && (digest == applied.Digest || digest == digestOf(content) || digest == digestOf(next)) {
+	isReproducible := !keeper.PredatesRestore() && (digest == applied.Digest || digest == digestOf(content))
+	if err == nil && (isReproducible || digest == digestOf(next)) {
 		return nil
 	}
 

@@ -10,11 +10,13 @@ import (
 
 // saveEdit saves a copy of a part's file if replacing old with updated may lose something that a person has written.
 func (at location) saveEdit(ctx context.Context, p Part, old, updated File) error {
-	if p.Private || bytes.Equal(old.Data, p.Written) || !dropsLines(old.Data, updated.Data) {
+	keeper := edits.From(ctx)
+	isReproducible := !keeper.PredatesRestore() && bytes.Equal(old.Data, p.Written)
+	if p.Private || isReproducible || !dropsLines(old.Data, updated.Data) {
 		return nil
 	}
 
-	return edits.From(ctx).SaveIfDrifted(at.m, at.name)
+	return keeper.SaveIfDrifted(at.m, at.name)
 }
 
 func dropsLines(old, updated []byte) bool {
