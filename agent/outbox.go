@@ -300,7 +300,35 @@ func (a *Agent) sendSyncState(ctx context.Context, l publisher, r wire.SyncReque
 	s := a.journal.SyncState(r.Above)
 	s.Agent = a.identity.Agent
 	s.Epoch = r.Epoch
+	if s.Highest != r.Above {
+		s.Resources = a.managedResources()
+	}
+
 	return a.send(ctx, l, wire.KindSyncState, s)
+}
+
+// managedResources returns the resources that the agent has applied and not released, as far as they fit a sync state.
+func (a *Agent) managedResources() (resources []wire.ManagedResource) {
+	if a.store.isObserved() {
+		return nil
+	}
+
+	all := a.store.all()
+	slices.SortFunc(all, compareExpectations)
+
+	size := 0
+	for _, x := range all {
+		r := wire.ManagedResource{Type: x.Type, Resource: x.Resource, Origin: x.Origin}
+		size += r.Size()
+		if size > wire.MaxResourceBytes {
+			a.log.Warn("too many resources to report after a restore", "omitted", len(all)-len(resources))
+			break
+		}
+
+		resources = append(resources, r)
+	}
+
+	return resources
 }
 
 // sendMessage sends a result or an alert.

@@ -28,6 +28,10 @@ type expectation struct {
 	Epoch    uint64          `json:"epoch,omitempty"`    // of the order that applied it
 }
 
+func compareExpectations(a, b expectation) int {
+	return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Resource, b.Resource))
+}
+
 // maxCachedCatalogs is how many catalogs are kept after their orders, as the same ones are often applied again.
 const maxCachedCatalogs = 64
 
@@ -290,9 +294,7 @@ func (s *store) save() error {
 		body.Expectations = slices.AppendSeq(body.Expectations, maps.Values(ids))
 	}
 
-	slices.SortFunc(body.Expectations, func(a, b expectation) int {
-		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Resource, b.Resource))
-	})
+	slices.SortFunc(body.Expectations, compareExpectations)
 
 	// The checksum covers the encoded body, so the body is encoded first and then wrapped.
 	data, err := json.Marshal(body)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/core/change/delivery"
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/dispatch/bus"
@@ -381,5 +382,28 @@ func TestRestoreWaitsForSyncState(t *testing.T) {
 
 	if c := r.getChange(id); c.Done || c.Order != "" {
 		t.Errorf("the change is %+v", c)
+	}
+}
+
+func TestRestoreNamesResourcesThatTheBackupLacks(t *testing.T) {
+	t.Parallel()
+	r, m := newRestoreRig(t)
+	snapshot := r.db.Save(t)
+
+	isWatched := true
+	task := model.Task{Type: "scripts", Resource: "eve", Verb: plan.VerbApply, Want: []byte("{}"), Monitor: &isWatched}
+	task.Origin.Application = "admins"
+	var change *model.Change
+	r.update(func(tx *state.Tx) (err error) {
+		change, err = delivery.QueueChange(tx, m.host, plan.Draft{Tasks: []model.Task{task}})
+		return err
+	})
+	m.waitDone(change.ID)
+
+	r.restore(snapshot)
+	poll.Until(t, "the agent's sync state", m.inSync)
+	row, ok := state.Get[model.NotAppliedRow](r.db.Local(), m.host)
+	if !ok || !strings.Contains(row.Message, "eve") || len(row.Unsent) != 1 || len(row.Broken) != 0 {
+		t.Errorf("the host's differences are %+v, want eve to be held back", row)
 	}
 }

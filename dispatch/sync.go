@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
@@ -165,6 +166,10 @@ func syncState(s wire.SyncState) agents.SyncState {
 		Highest:     s.Highest,
 		Complete:    s.Complete(),
 		AlertsReset: s.AlertsReset,
+	}
+
+	for _, r := range s.Resources {
+		out.Resources = append(out.Resources, plan.Stray{Type: r.Type, Resource: r.Resource, Origin: model.Origin(r.Origin)})
 	}
 
 	for _, held := range s.Orders {

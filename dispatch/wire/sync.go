@@ -34,6 +34,24 @@ type SyncState struct {
 	// AlertsReset is the sequence of the last alert whose drift the agent is going to report again. It is 0 if the agent
 	// cannot do that.
 	AlertsReset uint64 `json:"alertsReset,omitempty"`
+	// Resources has what the agent manages, up to MaxResourceBytes. It is empty if the cluster knows all orders.
+	Resources []ManagedResource `json:"resources,omitempty"`
+}
+
+// MaxResourceBytes limits the total Size of the resources in a SyncState.
+const MaxResourceBytes = 2 << 20
+
+// ManagedResource names a resource that the agent has applied and not released.
+type ManagedResource struct {
+	Type     string `json:"collection"`
+	Resource string `json:"resource"`
+	Origin   Origin `json:"origin"`
+}
+
+// Size returns roughly how many bytes the resource takes in a message.
+func (r ManagedResource) Size() int {
+	const syntax = 80
+	return syntax + len(r.Type) + len(r.Resource) + len(r.Origin.Application) + len(r.Origin.Type) + len(r.Origin.Name)
 }
 
 // HeldOrder is an order that the agent has accepted.
@@ -175,6 +193,15 @@ const (
 func (s *SyncState) Validate() error {
 	if s.Journal == "" || s.Epoch == 0 || len(s.Orders) > maxHeldOrders {
 		return fmt.Errorf("sync state: %w: journal %q, epoch %d, %d orders", ErrMalformed, s.Journal, s.Epoch, len(s.Orders))
+	}
+
+	size := 0
+	for _, r := range s.Resources {
+		size += r.Size()
+	}
+
+	if size > MaxResourceBytes {
+		return fmt.Errorf("sync state: %w: its resources take %d bytes", ErrMalformed, size)
 	}
 
 	for _, h := range s.Orders {

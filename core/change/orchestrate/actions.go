@@ -203,6 +203,11 @@ func QueueTeardown(tx *state.Tx, hostID string) (*model.Change, error) {
 // Reapply queues a change that applies a host's entire desired state (contract section 4.4). The change is nil if the
 // host has no applications. It can fail with a NotFound error, or a Conflict error if the host has no agent.
 func Reapply(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
+	return ReapplyWith(tx, orgID, hostID, plan.KeepStrays)
+}
+
+// ReapplyWith is like Reapply, but can also release the resources that are newer than a restored backup.
+func ReapplyWith(tx *state.Tx, orgID, hostID string, strays plan.StrayPolicy) (*model.Change, error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return nil, err
@@ -217,7 +222,7 @@ func Reapply(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 		return nil, err
 	}
 
-	return delivery.QueueChange(tx, hostID, plan.Reapply(view, hostID))
+	return delivery.QueueChange(tx, hostID, plan.Reapply(view, hostID, strays))
 }
 
 // ParseResource parses a resource id of the form applications/APPLICATION/TYPE/NAME. It can fail with an Invalid error.

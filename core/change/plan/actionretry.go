@@ -174,7 +174,7 @@ func Refresh(was, is revision.View, change *model.Change) (draft Draft) {
 	case isAction:
 		draft = action.refresh(was, is, host)
 	case change.Kind == model.ChangeReapply:
-		draft = Reapply(is, host.ID)
+		draft = Reapply(is, host.ID, strayPolicyOf(is, change))
 	case change.Switch == model.ModeManaged:
 		draft = Manage(is)
 	case change.Switch == model.ModeObserved:

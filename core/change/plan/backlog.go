@@ -114,11 +114,11 @@ func (p *planner) compareWithApplied(
 	applied := appliedTo(p.r, p.host.ID)
 	undeclared := map[resourceKey]*model.Task{}
 	for _, task := range slices.Concat(unfinished, slices.Collect(maps.Values(applied))) {
-		if !p.owns(task) {
+		key := keyOfTask(task)
+		if !p.owns(task) || (isStray(task) && !declared[key]) {
 			continue
 		}
 
-		key := keyOfTask(task)
 		if !declared[key] {
 			undeclared[key] = task
 		}

@@ -206,7 +206,7 @@ func TestApplicationsOfAHostShareALimit(t *testing.T) {
 
 	w := newAdapting(t, docs...)
 	w.Do(func(tx *state.Tx) error {
-		for _, task := range plan.Reapply(revision.ViewOf(tx, w.HostID), w.HostID).Tasks {
+		for _, task := range plan.Reapply(revision.ViewOf(tx, w.HostID), w.HostID, plan.KeepStrays).Tasks {
 			refused := strings.Contains(task.Fail, "other applications")
 			if refused != (task.Origin.Application == "a3") || (!refused && task.Fail != "") {
 				t.Errorf("%s: %q", task.Description, task.Fail)

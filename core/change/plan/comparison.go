@@ -83,6 +83,8 @@ type Unapplied struct {
 	Conflict bool
 	// Unsent is true if nothing has failed: the difference was just never sent to the machine.
 	Unsent bool
+	// IsStray is true for a Stray that no application declares.
+	IsStray bool
 }
 
 // Sentence returns the text for users: "/etc/motd: not applied: content changed".
@@ -223,11 +225,17 @@ func (c *comparison) differences() (out []Unapplied) {
 
 	maps.DeleteFunc(c.applied, func(key resourceKey, _ *model.Task) bool { return c.declared[key] })
 	for _, t := range inOrderOfRun(c.applied) {
+		why := "it was removed from the desired state"
+		if isStray(t) {
+			why = "it is newer than the restored backup: declare it again, or muster host reapply removes it"
+		}
+
 		out = append(out, Unapplied{
-			Origin: t.Origin,
-			Title:  ResourceTitle(t.Type, t.Resource),
-			Why:    "it was removed from the desired state",
-			Unsent: true,
+			Origin:  t.Origin,
+			Title:   ResourceTitle(t.Type, t.Resource),
+			Why:     why,
+			Unsent:  true,
+			IsStray: isStray(t),
 		})
 	}
 
@@ -314,7 +322,7 @@ func sameContent(a, b *model.Task) bool {
 // removeLeftovers plans to release (remove or restore) the leftovers of a host: resources that were applied to its
 // machine but are no longer declared. It returns, by application ID, the numbers of the new tasks that should restart
 // the application's services. It changes the planner's current application.
-func (p *planner) removeLeftovers() map[string][]int {
+func (p *planner) removeLeftovers(strays StrayPolicy) map[string][]int {
 	applied, ok := state.Get[model.AppliedRow](p.r, p.host.ID)
 	_, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID)
 	if !ok || (!behind && !applied.Compare) { // the machine is known to be up to date
@@ -324,8 +332,12 @@ func (p *planner) removeLeftovers() map[string][]int {
 	byApp := map[string][]model.Resource{}
 	ids := map[string]string{}
 	for _, task := range inOrderOfRun(p.findLeftovers(applied)) {
+		if isStray(task) && strays == KeepStrays {
+			continue
+		}
+
 		byApp[task.Origin.Application] = append(byApp[task.Origin.Application], leftoverOf(task))
-		ids[task.Origin.Application] = task.AppID
+		ids[task.Origin.Application] = cmp.Or(task.AppID, ids[task.Origin.Application])
 	}
 
 	files := map[string][]int{}
@@ -386,12 +398,22 @@ const maxNamed = 3
 
 // Summarize condenses the result of NotApplied to one line that is safe to show to anyone who may read the host. It
 // names the first few resources, or none at all if any of them depends on a secret. If the list starts with a conflict
-// between applications, so does the summary.
+// between applications, so does the summary. Strays are named separately, because a reapply would remove them.
 func Summarize(all []Unapplied) string {
 	if len(all) > 0 && all[0].Conflict {
 		text := all[0].Why
 		rest := slices.DeleteFunc(slices.Clone(all), func(u Unapplied) bool { return u.Conflict })
 		if len(rest) > 0 {
+			text += "; " + Summarize(rest)
+		}
+
+		return text
+	}
+
+	if strays := slicesx.Filter(all, func(u Unapplied) bool { return u.IsStray }); len(strays) > 0 {
+		text := "newer than the restored backup: " + firstTitles(strays) +
+			" (declare them again, or muster host reapply removes them)"
+		if rest := slicesx.Filter(all, func(u Unapplied) bool { return !u.IsStray }); len(rest) > 0 {
 			text += "; " + Summarize(rest)
 		}
 
@@ -407,6 +429,10 @@ func Summarize(all []Unapplied) string {
 		return model.PlainText(all[0].Sentence())
 	}
 
+	return "not applied: " + firstTitles(all)
+}
+
+func firstTitles(all []Unapplied) string {
 	titles := slicesx.Map(all, func(u Unapplied) string { return u.Title })
-	return model.PlainText("not applied: " + model.FirstNames(slices.Compact(titles), maxNamed))
+	return model.PlainText(model.FirstNames(slices.Compact(titles), maxNamed))
 }

@@ -45,6 +45,7 @@ func checkEmptyLists(
 	// Work out what the machine has once its open changes have run.
 	onMachine := map[resourceKey]*model.Task{}
 	maps.Copy(onMachine, appliedTo(r, host.ID))
+	maps.DeleteFunc(onMachine, func(_ resourceKey, task *model.Task) bool { return isStray(task) }) // they stay anyway
 	changes := slices.Concat(state.List[model.Change](r, model.FailedChangesOf(host.ID)),
 		state.List[model.Change](r, model.OpenChangesOf(host.ID)))
 	slices.SortFunc(changes, func(a, b *model.Change) int { return a.OrderNum - b.OrderNum })

@@ -196,7 +196,7 @@ func TestServiceWithoutStateKeepsAnotherApplicationsState(t *testing.T) {
 			applied, _ := state.Get[model.AppliedRow](tx, h)
 			for source, tasks := range map[string][]model.Task{
 				"installing": plan.AppliedTasks(tx, applied),
-				"reapplying": plan.Reapply(revision.ViewOf(tx, h), h).Tasks,
+				"reapplying": plan.Reapply(revision.ViewOf(tx, h), h, plan.KeepStrays).Tasks,
 			} {
 				var watched string
 				for _, task := range tasks {

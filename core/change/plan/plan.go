@@ -217,7 +217,7 @@ func (p *planner) applyExcept(except map[model.ResourceRef]bool) Draft {
 // (removes or restores) resources that are no longer declared but whose removal never reached the machine. An
 // application whose templates cannot be expanded becomes a failing task at the end. Handlers that are still due run
 // too. The draft is empty if the host does not exist.
-func Reapply(r revision.View, hostID string) Draft {
+func Reapply(r revision.View, hostID string, strays StrayPolicy) Draft {
 	host, ok := state.Get[model.HostRow](r, hostID)
 	if !ok {
 		return Draft{}
@@ -230,7 +230,7 @@ func Reapply(r revision.View, hostID string) Draft {
 	p.draft.Removals = slices.DeleteFunc(DueRemovals(r, hostID), func(removal model.Removal) bool {
 		return isRemovalQueued(r, hostID, removal.AppID)
 	})
-	restartTriggers := p.removeLeftovers()
+	restartTriggers := p.removeLeftovers(strays)
 	services := map[string]*model.Service{}
 	var failures []model.Task
 	for _, installed := range InstallationsByPosition(r, hostID) {

@@ -41,7 +41,7 @@ func Teardown(view revision.View) Draft {
 	}
 
 	p := &planner{r: view, next: empty, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
-	p.removeLeftovers()
+	p.removeLeftovers(ReleaseStrays)
 
 	planned := map[resourceKey]bool{}
 	for i := range draft.Tasks {

@@ -58,7 +58,7 @@ func (t *Transition) finishRemoval(appID string) (draft Draft) {
 
 	// No manifest is kept for resources that only a reapply has tried to release.
 	p := newHostPlanner(t.View, t.Host)
-	p.removeLeftovers()
+	p.removeLeftovers(KeepStrays)
 	draft.append(p.draft, func(task *model.Task) bool { return task.AppID == appID })
 	return draft
 }

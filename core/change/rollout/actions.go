@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/drift"
@@ -75,7 +76,8 @@ type target struct {
 	host  *model.HostRow
 	undo  *model.HostAction
 
-	planned time.Time // when its rollout was created; zero without one
+	planned time.Time        // when its rollout was created; zero without one
+	strays  plan.StrayPolicy // for a reapply
 
 	singleHost bool // the request is for this host, not for a selection
 	result     any  // see Do
@@ -87,6 +89,15 @@ type target struct {
 // Depending on the action, the result is a *model.Change, *model.WaiverRow or nil. The *model.Change is nil if there
 // was nothing to do.
 func (w World) Do(tx *state.Tx, host *model.HostRow, action model.HostAction) (any, error) {
+	return w.do(tx, host, action, plan.ReleaseStrays)
+}
+
+// DoUnattended is like Do, for a workflow. A reapply then keeps the resources that are newer than a restored backup.
+func (w World) DoUnattended(tx *state.Tx, host *model.HostRow, action model.HostAction) (any, error) {
+	return w.do(tx, host, action, plan.KeepStrays)
+}
+
+func (w World) do(tx *state.Tx, host *model.HostRow, action model.HostAction, strays plan.StrayPolicy) (any, error) {
 	def, err := ActionNamed(action.Action)
 	if err != nil {
 		return nil, err
@@ -108,7 +119,7 @@ func (w World) Do(tx *state.Tx, host *model.HostRow, action model.HostAction) (a
 		return nil, err
 	}
 
-	t := &target{HostAction: action, tx: tx, world: w, host: host, singleHost: true}
+	t := &target{HostAction: action, tx: tx, world: w, host: host, singleHost: true, strays: strays}
 	err = t.run(def)
 	return t.result, err
 }
@@ -387,7 +398,7 @@ func (t *target) queued(c *model.Change, err error) error {
 func (t *target) reapply() error {
 	switch {
 	case t.Resource == "":
-		return t.queued(orchestrate.Reapply(t.tx, t.host.OrgID, t.host.ID))
+		return t.queued(orchestrate.ReapplyWith(t.tx, t.host.OrgID, t.host.ID, t.strays))
 	case t.Name != "": // ComodIT's route names a file, which must exist
 		return t.queued(orchestrate.ApplyFile(t.tx, t.host.OrgID, t.host.ID, t.Application, t.Name))
 	}

@@ -96,7 +96,7 @@ func runAction(
 		}
 	}
 
-	if _, err := world.Do(tx, host, request); err != nil {
+	if _, err := world.DoUnattended(tx, host, request); err != nil {
 		return nil, err
 	}
 

@@ -355,6 +355,20 @@ func markAppliedUnknown(tx *state.Tx, hostID string) error {
 	})
 }
 
+// recordStrays adds the resources that a host's agent manages to the host's AppliedRow, if a restore has lost them.
+func recordStrays(tx *state.Tx, hostID string, managed []plan.Stray) error {
+	return editApplied(tx, hostID, func(a *model.AppliedRow) error {
+		catalogs, err := putCatalogs(tx, a.OrgID, plan.StrayTasks(tx, a, managed))
+		if err != nil || len(catalogs) == 0 {
+			return err
+		}
+
+		a.Catalogs = append(a.Catalogs, catalogs...)
+		a.Compare = true
+		return compareIfIdle(tx, a)
+	})
+}
+
 // RecordSecrets remembers the secret values that a host is about to receive, so that they are still masked in its
 // output after they change.
 func RecordSecrets(tx *state.Tx, h *model.HostRow) error {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -23,6 +24,9 @@ type SyncState struct {
 	Complete    bool   // Orders contains all orders that the agent's digest covers
 	Orders      []HeldOrder
 	AlertsReset uint64 // the agent reports drift from alerts up to this sequence again; 0: it cannot
+
+	// Resources has what the agent manages. Those that the state has no record of are strays.
+	Resources []plan.Stray
 }
 
 // HeldOrder is an order that an agent has accepted.
@@ -133,6 +137,10 @@ func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err 
 		if wrote, err := interruptLostChange(tx, a); wrote || err != nil {
 			return wrote, err
 		}
+	}
+
+	if err := recordStrays(tx, a.HostID, s.Resources); err != nil {
+		return false, err
 	}
 
 	// Drift in the snapshot may have been fixed since. The agent reports again what still exists.
