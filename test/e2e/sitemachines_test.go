@@ -94,7 +94,7 @@ hosts:`
 
 	// The platform can only be deleted after its last machine.
 	try(true, "host retire Prod/web3 --destroy --yes")
-	declare()
+	declare("roles: {}", "hosts: {}")
 	try(true, "apply SITE --destroy web1 --yes", "Prod/web1  its machine was destroyed", "platform kvm deleted")
 	try(true, "plan SITE --detailed-exitcode")
 	expectPages(0)

@@ -140,7 +140,7 @@ func TestWaiverFollowsItsResourceIntoAnotherApplication(t *testing.T) {
 	s.Do(func(tx *state.Tx) error {
 		return orchestrate.UninstallApplication(tx, s.Org, s.IDs["h00"], "web", delivery.Trigger{Handlers: true})
 	})
-	s.Settle()
+	s.Finish(s.IDs["h00"]) // without changing the package, which would end the waiver
 	s.expectHost(model.HostReady, 1, 1)
 	s.pass(time.Hour)
 	s.expectHost(model.HostError, 0, 2)
