@@ -20,7 +20,7 @@ const (
 
 // RefuseAccidents returns a Conflict error if the site's edits uninstall applications in a way that points to a typo or
 // a lost file, or if they would erase another server. before and after are the states around Run. An edit that undoes
-// the latest applied one is no typo.
+// the latest applied one is not a typo.
 func (c *Comparison) RefuseAccidents(before, after state.Reader) error {
 	if err := c.refuseRedirectedInstallers(before, after); err != nil {
 		return err

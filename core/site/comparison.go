@@ -355,8 +355,8 @@ func (own set) has(o *Object) bool { return own[idIn(o.Doc)] }
 func (own set) protectedObjects(objects, unwanted []*Object, foreign set) map[*Object]*Object {
 	kept := map[*Object]*Object{}
 	for _, o := range objects {
-		// A machine keeps its platform and distribution.
-		if o.Type.Single && o.Owner.Machine != nil && !slices.Contains(unwanted, o.Owner) {
+		// A machine keeps the platform and distribution that it was created from.
+		if o.Type.Single && o.Owner.isProvisioned && !slices.Contains(unwanted, o.Owner) {
 			kept[o] = o.Owner
 		}
 

@@ -43,7 +43,8 @@ type Object struct {
 	unmasked     *ordered.Object   // a server's Doc with the secrets that the caller may see; nil if Doc has no masks
 	beforeRename *Object           // for a server's object that a rename affects, the object as the server has it now
 
-	documentBytes int // the estimated memory of the documents that were read from the server
+	isProvisioned bool // it is a server's host whose machine belongs to a platform
+	documentBytes int  // the estimated memory of the documents that were read from the server
 
 	// ownerProblem says why a schedule, webhook or channel on the server has stopped acting, or is "".
 	ownerProblem string

@@ -178,7 +178,8 @@ func (l *loader) readDocuments(o *Object) (err error) {
 		l.addHiddenSecrets(o)
 	}
 
-	if _, hasMachine := state.Get[model.MachineRow](l.State, idIn(o.Doc)); hasMachine {
+	if machine, hasMachine := state.Get[model.MachineRow](l.State, idIn(o.Doc)); hasMachine {
+		o.isProvisioned = machine.PlatformID != ""
 		o.Machine, err = l.read(o.op("host.instance.show"))
 	}
 

@@ -143,7 +143,8 @@ func sharedWith(r state.Reader, ownerID, key string) (ids []string) {
 // refuseUndeclaredSecrets sets c.Refusal if deleting a server's object would lose a secret that is neither in the site
 // nor in a revision.
 func (c *Comparison) refuseUndeclaredSecrets(o *Object) {
-	if c.Refusal != nil || !slices.Contains([]string{"environment", "host", "platform", "distribution"}, o.Type.Name) {
+	lacksRevisions := slices.Contains([]string{"environment", "host", "platform", "distribution"}, o.Type.Name)
+	if c.Refusal != nil || (!lacksRevisions && !o.Type.Single) {
 		return
 	}
 
@@ -204,6 +205,9 @@ func (o *Object) deletionAdvice() string {
 	case o.Type.Name == "environment":
 		return "to rename the environment, add \"" + KeyRenamedFrom + ": " + o.Name + "\" to the new one; " +
 			"to delete it with its secrets, run muster env delete " + name
+	case o.Type.Single:
+		return "delete the secret first with muster secret delete KEY --host " + o.Owner.shellName() +
+			" --" + o.Type.Path + " " + model.ShellWord(o.Name)
 	case o.Machine != nil:
 		return "delete the secret first with muster secret delete KEY --host " + name
 	}

@@ -56,6 +56,7 @@ func TestKnownMistakesAreRefusedOrReverted(t *testing.T) {
 		{"Empty a host list", "roles.yaml", "tier=web", "tier=web env:Staging", applied},
 		{"Lose a generated secret", "muster.yaml", "      token: !generate 16\n", "", applied},
 		{"Lose an application with a secret", "roles.yaml", "db:\n  hosts: data", "db:\n  hosts: -env:Prod data", applied},
+		{"Merge two hosts", "hosts.yaml", "Spare/future:\n", "", applied},
 		{"Label an enrolled host", "hosts.yaml", "Prod/p2:\n", "Prod/p2:\n  labels: {rack: other}\n", applied},
 	} {
 		t.Run(c.title, func(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/core/host/instances"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -93,9 +94,10 @@ func attach[C, T any, CP attachment[C], TP namedRow[T]](
 }
 
 // checkReplaceable returns Conflict if a host has a machine, because the machine was created from the host's current
-// platform and distribution.
-func checkReplaceable(r state.Reader, h *model.HostRow, what string) error {
-	if _, ok := state.Get[model.MachineRow](r, h.ID); ok {
+// platform and distribution. A site can attach them to a machine that has only enrolled, so it can also take that back.
+func checkReplaceable(tx *state.Tx, h *model.HostRow, what string) error {
+	machine, ok := state.Get[model.MachineRow](tx, h.ID)
+	if ok && (machine.PlatformID != "" || !delivery.IsApplyingSite(tx)) {
 		return model.Errorf(model.Conflict, "host %q has an instance: its %s stays until you delete or forget the instance",
 			h.Name, what)
 	}

@@ -24,7 +24,7 @@ func (r *siteReader) checkContentsMerged(o *site.Object, n *yamldoc.Node) {
 	}
 }
 
-// checkMerged records a mistake at n if a text has all three of Git's conflict markers. In YAML, they are a syntax
+// checkMerged records a mistake at n if a file has all three of Git's conflict markers. In YAML, they are a syntax
 // error already.
 func (r *siteReader) checkMerged(n *yamldoc.Node, title string, text []byte) {
 	markers := []string{"<<<<<<< ", "=======", ">>>>>>> "}

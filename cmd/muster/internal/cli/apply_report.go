@@ -14,7 +14,7 @@ import (
 )
 
 // reportApply tells the server how "muster apply" has ended, for muster status and notifications. The server can't
-// know that by itself: it never sees an invalid site, and it refuses the others during a dry run.
+// know that otherwise: it never sees an invalid site, and it refuses the others during a dry run.
 func reportApply(s *session, applyErr error) {
 	result, ok := applyResult(s, applyErr)
 	if !ok {
@@ -36,7 +36,7 @@ func applyResult(s *session, err error) (model.ApplyResult, bool) {
 	switch status := exitStatus(err); {
 	case s.peek("dry-run") == "true", s.ctx.Err() != nil, status == exitUnreachable:
 		return model.ApplyResult{}, false
-	case isSuccess(err), errors.Is(err, errTimeout) && s.isSoaking && s.unfinished == nil: // a soak is no problem
+	case isSuccess(err), errors.Is(err, errTimeout) && s.isSoaking && s.unfinished == nil: // a soak is deliberate
 		return model.ApplyResult{State: model.ApplySucceeded}, true
 	case s.siteMistake != "":
 		return model.ApplyResult{State: model.ApplyRefused, Reason: s.siteMistake}, true

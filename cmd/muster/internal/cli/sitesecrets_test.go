@@ -276,7 +276,7 @@ webhooks:
 		e.declare("roles: {}").applyAsPlanned()
 		e.declare(strings.Replace(correct, "a.example.org", other, 1)).applyAsPlanned()
 		if signingSecret() == signing {
-			t.Errorf("the webhook for %s has got the signing secret", other)
+			t.Errorf("the webhook for %s has the signing secret", other)
 		}
 	}
 
@@ -327,4 +327,15 @@ func TestLevelWithASecretThatTheSiteOnlyMasksIsNotDeleted(t *testing.T) {
 	e.declare("environments: {Lab: {settings: {token: !setting {value: '********', schema: {secret: true}}}}}")
 	e.ok("apply --detach " + e.folder)
 	e.declare("environments: {}").refuses("", exitConflict, "has the secret environments/Lab/settings/token")
+}
+
+func TestPlatformOfAHostIsNotDetachedWithAnUndeclaredSecret(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 1, "platforms.yaml", "sim: {driver: {className: example.Cloud}}", "hosts.yaml", "{}")
+	e.applyEdit("hosts.yaml", "{}", "Dev/h00: {platform: sim}")
+	e.ok("secret set token --generate --host Dev/h00 --platform sim --detach")
+	e.edit("hosts.yaml", "platform: sim", "")
+	e.refuses("", exitConflict, "muster secret delete KEY --host Dev/h00 --platform sim")
+	e.ok("secret delete token --host Dev/h00 --platform sim --yes --detach")
+	e.applyEdit("platforms.yaml", "sim: {driver: {className: example.Cloud}}", "{}")
 }
