@@ -3,8 +3,8 @@ package orchestrate
 import (
 	"slices"
 
-	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/core/change/delivery"
+	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
