@@ -385,6 +385,7 @@ func fixedBodies() map[string]any {
 		"[]Property":          []object{{"key": "ip.eth0", "value": "203.0.113.9"}},
 		"HostCommand":         object{"argv": []string{"evil"}},
 		"AdoptRequest":        object{"resource": driftedResource},
+		"ApplyReport":         object{"site": "other", "state": "failed", "reason": "evil"},
 		"RestartRequest":      object{"skipError": true},
 		"NotificationChannel": object{"channel": "chat", "value": `{"webHookUrl": "https://` + attackerEndpoint + `"}`},
 		"Purchased":           object{"published": "node-exporter"},
