@@ -16,7 +16,7 @@ import (
 // declare returns the request that applies a site which has only some objects.
 func declare(objects ...object) request {
 	all := append([]object{{"type": "organization"}}, objects...)
-	return request{"POST", org + "/_apply", object{"site": "other", "objects": all}}
+	return request{"POST", org + "/_apply", object{"site": "other", "objects": all, "force": true}}
 }
 
 // A write that changes nothing needs no permission to deploy, but the site's next apply would clear its fields.

@@ -148,7 +148,8 @@ func site(requests ...request) request {
 		writes = append(writes, write)
 	}
 
-	return request{"POST", org + "/_apply?no_repair=true", object{"site": "shop", "writes": writes}}
+	// These tests also empty roles on purpose.
+	return request{"POST", org + "/_apply?no_repair=true", object{"site": "shop", "writes": writes, "force": true}}
 }
 
 // hotfix is like site, but changes only one environment.
