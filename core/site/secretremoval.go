@@ -151,7 +151,8 @@ func (c *Comparison) refuseUndeclaredSecrets(o *Object) {
 	for _, row := range settingsWithin(c.org.State, idIn(o.Doc)) {
 		hasValue := len(row.Value) > 0 && string(row.Value) != `""`
 		_, isMasked := slices.BinarySearch(c.record.Masked, row.ID)
-		if (c.owned[row.ID] && !isMasked) || row.AppID != "" || !hasValue || !isSecretRow(c.org.State, row) {
+		canReturn := (c.owned[row.ID] && !isMasked) || row.AppID != ""
+		if canReturn || !hasValue || !isSecretRow(c.org.State, row) {
 			continue
 		}
 

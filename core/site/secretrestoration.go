@@ -196,7 +196,8 @@ func (c *Comparison) formerSecret(s declaredSetting, sealed string) *model.Forme
 	for _, row := range state.List[model.FormerSecretRow](c.org.State, ofOwner) {
 		isSame := row.Site == c.request.Site && row.Setting.Sealed == sealed && !s.owner.Type.Single
 		if isSame && (!ok || row.Removed.After(stored.Removed)) {
-			stored, ok = row, true
+			stored = row
+			ok = true
 		}
 	}
 
