@@ -480,7 +480,9 @@ func (o *oracle) observeTurns(t *trackedRollout) {
 	var started []*machine
 	running := 0
 	for _, h := range o.rolloutHosts(t.id) {
-		if hasStarted(h.State) && !hasStarted(t.hosts[h.Host]) {
+		// Docs: "A host whose change can't be planned fails too, and keeps its earlier values."
+		isUnplanned := h.State == model.RolloutFailed && len(h.Changes) == 0
+		if hasStarted(h.State) && !hasStarted(t.hosts[h.Host]) && !isUnplanned {
 			started = append(started, o.machine(h.Host))
 		}
 

@@ -182,6 +182,23 @@ func TestRemovalStopsIfTheBalancerFailsToApplyItsList(t *testing.T) {
 	s.expectFile("web", "", s.p1)
 }
 
+func TestApplyRetriesARolloutThatHoldsTheBalancerBeforeItRemovesAHost(t *testing.T) {
+	s := newShop(t)
+	lb := s.addBalancer(webSelector)
+	s.setOffline(lb, true)
+	s.setOffline(s.p2, true)
+	stopped := s.do(apply(set(org, "v", "v2"), setTemplate("motd", "M2")).with("batch=1"))
+	s.p2.unwritable = fileOf("web")
+	s.reconnect(s.p2)
+	s.reconnect(lb)
+	s.expectState(stopped, model.RolloutStopped)
+
+	s.p2.unwritable = ""
+	id := s.do(apply(setTier(s.p1, "none")))
+	s.expectState(id, model.RolloutSucceeded)
+	s.expectFile("lb", "L1 p2 p3", lb)
+}
+
 func TestNewHostEntersItsListOnlyAfterItsInstallation(t *testing.T) {
 	s, lb, _ := newMove(t)
 	s.do(set(prod, "v", bad))

@@ -184,3 +184,17 @@ func TestUnrelatedSettingOfTheFailedHostDoesNotBarACorrection(t *testing.T) {
 	s.expectFinishedBy(apply(set(s.p1.path(), "x", "x1"), setTemplate("motd", "M2")))
 	s.expectFile("web", "T1 v2 x0", s.p2, s.p3)
 }
+
+func TestHostThatFailsTheSettingInAnotherApplicationDoesNotPassItsRetry(t *testing.T) {
+	s := newShop(t)
+	lb := s.addBalancer("label.tier:none")
+	s.do(setTemplate("lb", "L1 ${v}"))
+	id := s.do(apply(set(prod, "v", bad)).with("canary=p1"))
+	s.do(install(s.p1, "lb"))
+	s.do(set(rolePath("web"), "v", "v1"))
+	s.forget()
+
+	s.do(apply())
+	s.expectState(id, model.RolloutStopped)
+	s.expectUntouched(lb)
+}

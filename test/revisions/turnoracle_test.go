@@ -18,9 +18,14 @@ import (
 // input is one of the values from which an application is rendered.
 type input struct {
 	app   string
-	key   string // of a setting, or "" for the application's version
+	key   string // of a setting, "" for the application's version, or allKeys
 	value string // the version "" means that the application is not installed
 }
+
+// allKeys is the key of the input that combines an application's version with all its settings.
+//
+// Docs: "A value or a combination of values that has failed, and that no host has passed"
+const allKeys = "*"
 
 // inputs has the inputs that a machine may have. Those that it certainly has are true.
 type inputs map[input]bool
@@ -38,11 +43,13 @@ func inputsOf(files map[string]string, possibleV ...string) inputs {
 		}
 
 		if files[app] == "" || slices.Contains(placeholders, "${v}") {
+			all[input{app, allKeys, files[app]}] = true
 			continue
 		}
 
 		for _, value := range possibleV {
 			all[input{app, "v", value}] = len(possibleV) == 1
+			all[input{app, allKeys, files[app] + " " + value}] = len(possibleV) == 1
 		}
 	}
 

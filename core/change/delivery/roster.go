@@ -296,6 +296,19 @@ func (o *Roster) UnlistingOf(leaving []*model.RolloutHostRow) map[string]Unlisti
 	return progress
 }
 
+// ReadersOfLeftLists returns the IDs of the hosts that may read a list which a leaving host has to leave.
+func (o *Roster) ReadersOfLeftLists(leaving []*model.RolloutHostRow) (hostIDs []string) {
+	for _, list := range o.hostLists() {
+		leaves := func(row *model.RolloutHostRow) bool { return slices.Contains(row.Order.Leaves, list.selector) }
+		if slices.ContainsFunc(leaving, leaves) {
+			readers, _ := o.findReaders(list)
+			hostIDs = model.Union(hostIDs, readers)
+		}
+	}
+
+	return hostIDs
+}
+
 // UnlistingOfRetiring is like UnlistingOf for one host that leaves all its lists.
 func (o *Roster) UnlistingOfRetiring(row model.RolloutHostRow) Unlisting {
 	view := revision.ViewOf(o.r, row.HostID)

@@ -237,10 +237,9 @@ func (s status) followsAnother(r state.Reader) bool {
 
 		other := load(r, ro)
 		holders := other.holdingUp(r)
-		free := slices.DeleteFunc(slices.Clone(holders), func(row *model.RolloutHostRow) bool {
-			return awaitsFollower(r, row.HostID, id)
-		})
-		isDeadlocked := len(holders) > 0 && len(free) == 0
+		isHeld := func(hostID string) bool { return awaitsFollower(r, hostID, id) }
+		free := slices.DeleteFunc(slices.Clone(holders), func(row *model.RolloutHostRow) bool { return isHeld(row.HostID) })
+		isDeadlocked := (len(holders) > 0 && len(free) == 0) || slices.ContainsFunc(other.awaitedReaders(r), isHeld)
 		return other.state() == model.RolloutRunning && !isDeadlocked && !(Viewer{State: r}).isBlocked(other, free)
 	})
 }

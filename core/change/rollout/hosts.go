@@ -158,7 +158,24 @@ func failedChangesOf(r state.Reader, row *model.RolloutHostRow) []*model.Change 
 			return true
 		}
 
-		return row.Failing != model.FailingThis && !isShared(change)
+		hasSameCause := isShared(change) || usesFailedSetting(r, row, plan.FailedTask(change).AppID)
+		return row.Failing != model.FailingThis && !hasSameCause
+	})
+}
+
+// usesFailedSetting reports whether an application on a host now has a value that was new in a failed attempt at the
+// host's turn. The host may have received the application only afterward.
+func usesFailedSetting(r state.Reader, row *model.RolloutHostRow, appID string) bool {
+	if row.StartedFrom == "" {
+		return false
+	}
+
+	before := plan.LoadValues(r, row.OrgID, row.StartedFrom)
+	current := newSettings(before[appID], targetValues(r, row.OrgID, row.HostID)[appID])
+	return slices.ContainsFunc(row.FailedWith, func(digest string) bool {
+		values := plan.LoadValues(r, row.OrgID, digest)
+		failed := failure{values: values, before: before, suspects: differingApplications(before, values)}
+		return slices.ContainsFunc(current, failed.hasFailedSetting)
 	})
 }
 

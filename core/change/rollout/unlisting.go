@@ -24,13 +24,28 @@ func (s status) mustLeaveLists(r state.Reader, row *model.RolloutHostRow) bool {
 	return !slices.Contains(revision.PositionOf(r, row.HostID), s.ID)
 }
 
-// unlisting returns how far each leaving host is, by host ID.
-func (s status) unlisting(r state.Reader) map[string]delivery.Unlisting {
+// leaving returns the hosts that are on their way out of their host lists.
+func (s status) leaving(r state.Reader) []*model.RolloutHostRow {
 	if !s.Ordered {
 		return nil
 	}
 
-	leaving := s.where(func(row *model.RolloutHostRow) bool { return row.Leaving && s.mustLeaveLists(r, row) })
+	return s.where(func(row *model.RolloutHostRow) bool { return row.Leaving && s.mustLeaveLists(r, row) })
+}
+
+// awaitedReaders returns the IDs of the hosts that may have to apply a list before the leaving hosts can start.
+func (s status) awaitedReaders(r state.Reader) []string {
+	leaving := s.leaving(r)
+	if len(leaving) == 0 {
+		return nil
+	}
+
+	return delivery.NewRoster(r, s.OrgID).ReadersOfLeftLists(leaving)
+}
+
+// unlisting returns how far each leaving host is, by host ID.
+func (s status) unlisting(r state.Reader) map[string]delivery.Unlisting {
+	leaving := s.leaving(r)
 	if len(leaving) == 0 {
 		return nil
 	}
