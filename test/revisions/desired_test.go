@@ -166,14 +166,20 @@ const referenceToW = "!ref w"
 
 // setting returns the value of a setting on a host.
 func (d desired) setting(m *machine, key string) string {
+	value := d.declaredSetting(m, key)
+	if value == referenceToW {
+		return d.setting(m, "w")
+	}
+
+	return value
+}
+
+// declaredSetting is like setting, but doesn't resolve a reference.
+func (d desired) declaredSetting(m *machine, key string) string {
 	for _, owner := range []string{m.name, "web", m.env, "org"} {
 		value := d[row{settingRow, owner, key}]
 		if value == "" || (owner == "web" && !d.hasRole(m, "web")) {
 			continue
-		}
-
-		if value == referenceToW {
-			return d.setting(m, "w")
 		}
 
 		return value

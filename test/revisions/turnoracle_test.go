@@ -30,19 +30,34 @@ const allKeys = "*"
 // inputs has the inputs that a machine may have. Those that it certainly has are true.
 type inputs map[input]bool
 
-// inputsOf returns the inputs of the applications with some files. Every application has a handler for the setting v,
-// even if its file doesn't show it, so possibleV has the values that it may have.
-func inputsOf(files map[string]string, possibleV ...string) inputs {
+// inputsOf returns the inputs of a machine's applications with some files. Every application has a handler for the
+// setting v, even if its file doesn't show it. No file shows whether v is a reference, which is a value of its own.
+// Both therefore come from the views that the machine may have.
+func inputsOf(m *machine, files map[string]string, views ...desired) inputs {
+	var possibleV, declaredV []string
+	for _, view := range views {
+		possibleV = model.Union(possibleV, []string{view.setting(m, "v")})
+		declaredV = model.Union(declaredV, []string{view.declaredSetting(m, "v")})
+	}
+
 	all := inputs{}
 	for _, app := range appNames() {
 		words := strings.Split(files[app], " ")
 		all[input{app, "", words[0]}] = true
+		if files[app] == "" {
+			continue
+		}
+
 		placeholders := strings.Fields(template(app, ""))
 		for i, value := range words[1:] {
 			all[input{app, strings.Trim(placeholders[i], "${}"), value}] = true
 		}
 
-		if files[app] == "" || slices.Contains(placeholders, "${v}") {
+		if slices.Contains(declaredV, referenceToW) {
+			all[input{app, "v", referenceToW}] = len(declaredV) == 1
+		}
+
+		if slices.Contains(placeholders, "${v}") {
 			all[input{app, allKeys, files[app]}] = true
 			continue
 		}
@@ -56,7 +71,7 @@ func inputsOf(files map[string]string, possibleV ...string) inputs {
 	return all
 }
 
-func (d desired) inputs(m *machine) inputs { return inputsOf(d.render(m), d.setting(m, "v")) }
+func (d desired) inputs(m *machine) inputs { return inputsOf(m, d.render(m), d) }
 
 // turn is a machine's share of a rollout, with all its retries.
 type turn struct {
@@ -77,12 +92,12 @@ func (o *oracle) recordInputs(m *machine) {
 		}
 	}
 
-	var possibleV []string
+	var views []desired
 	for includes := range o.views(m) {
-		possibleV = model.Union(possibleV, []string{stateOf(o.revisions, includes).setting(m, "v")})
+		views = append(views, stateOf(o.revisions, includes))
 	}
 
-	o.inputs[m] = inputsOf(o.sent[m.name], possibleV...)
+	o.inputs[m] = inputsOf(m, o.sent[m.name], views...)
 }
 
 // recordFailedTurns notes the inputs of the machines whose turn has just failed.
