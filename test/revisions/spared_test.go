@@ -191,7 +191,7 @@ func TestHostThatFailsTheSettingInAnotherApplicationDoesNotPassItsRetry(t *testi
 	s.do(setTemplate("lb", "L1 ${v}"))
 	id := s.do(apply(set(prod, "v", bad)).with("canary=p1"))
 	s.do(install(s.p1, "lb"))
-	s.do(set(rolePath("web"), "v", "v1"))
+	s.do(site(setTier(s.p1, "none"), set(rolePath("web"), "v", "v1")))
 	s.forget()
 
 	s.do(apply())
