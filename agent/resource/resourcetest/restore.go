@@ -25,7 +25,11 @@ func (s suite) restore(t *testing.T, found string) {
 	}
 
 	s.mustApply(t, found)
-	release := resource.Release{Copies: copies{}, Change: onlyRelease{s.col.Name(), s.c.ID}}
+	release := resource.Release{
+		Copies:  copies{},
+		Change:  onlyRelease{s.col.Name(), s.c.ID},
+		Applied: json.RawMessage(s.c.Want),
+	}
 	original, err := restorer.Record(t.Context(), s.c.ID, json.RawMessage(s.c.Want), release.Copies)
 	if err != nil {
 		t.Fatalf("Record: %v", err)
