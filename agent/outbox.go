@@ -307,14 +307,14 @@ func (a *Agent) sendSyncState(ctx context.Context, l publisher, r wire.SyncReque
 	return a.send(ctx, l, wire.KindSyncState, s)
 }
 
-// managedResources returns the resources that the agent has applied and not released, as far as they fit a sync state.
+// managedResources returns the resources that the agent has applied and not released, or is about to apply, as far as
+// they fit a sync state.
 func (a *Agent) managedResources() (resources []wire.ManagedResource) {
-	if a.store.isObserved() {
-		return nil
-	}
-
-	all := a.store.all()
-	slices.SortFunc(all, compareExpectations)
+	// Read the orders first, so that one which ends in between is found in the store.
+	all := a.upcomingResources()
+	all = append(all, a.store.applied()...)
+	slices.SortStableFunc(all, compareExpectations)
+	all = slices.CompactFunc(all, func(x, y expectation) bool { return compareExpectations(x, y) == 0 })
 
 	size := 0
 	for _, x := range all {
@@ -326,6 +326,25 @@ func (a *Agent) managedResources() (resources []wire.ManagedResource) {
 		}
 
 		resources = append(resources, r)
+	}
+
+	return resources
+}
+
+// upcomingResources returns the resources that unfinished orders may apply, without their desired states.
+func (a *Agent) upcomingResources() (resources []expectation) {
+	for _, order := range a.journal.Unfinished() {
+		// An order that lacks a catalog runs only if the cluster still has that, and so knows its resources.
+		steps, _, err := a.readCatalogs(order.Catalogs)
+		if err != nil || order.Mode == wire.ModeObserved {
+			continue
+		}
+
+		for _, s := range steps {
+			if s.Verb == wire.VerbApply && s.KeepsResource() && s.Fail == "" {
+				resources = append(resources, expectation{Type: s.Type, Resource: s.Resource, Origin: s.Origin})
+			}
+		}
 	}
 
 	return resources

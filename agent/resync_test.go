@@ -163,3 +163,62 @@ func TestDriftIsReportedAgainAfterRestore(t *testing.T) {
 		}
 	})
 }
+
+// expectManaged checks the resources that the agent reports after a restore.
+func (s *testAgent) expectManaged(when string, steps ...wire.Step) {
+	s.t.Helper()
+	var want []wire.ManagedResource
+	for _, step := range steps {
+		want = append(want, wire.ManagedResource{Type: step.Type, Resource: step.Resource, Origin: step.Origin})
+	}
+
+	if got := s.resync(9, 0).Resources; !slices.Equal(got, want) {
+		s.t.Errorf("%s, the agent reports %v, want %v", when, got, want)
+	}
+}
+
+func TestSyncStateHasTheResourcesOfUnfinishedOrders(t *testing.T) {
+	t.Parallel()
+	s := newTestAgent(t)
+	hold := make(chan struct{})
+	defer close(hold)
+
+	begun := make(chan struct{})
+	s.files.hook = func(call, _ string) error {
+		if call == "act" {
+			close(begun)
+			<-hold
+		}
+
+		return nil
+	}
+
+	s.start()
+	done := watched(apply("files", "/a", "1"))
+	next := watched(apply("files", "/b", "1"))
+	queued := watched(apply("files", "/c", "1"))
+	s.send(s.order(1, done, act("files", "/slow", "run"), next))
+	s.send(s.order(2, queued))
+	s.send(s.inMode(wire.ModeObserved, 3, watched(apply("files", "/observed", "1"))))
+	<-begun
+	s.expectManaged("during an order", done, next, queued)
+}
+
+func TestSyncStateHasWhatWasAppliedBeforeTheHostWasObserved(t *testing.T) {
+	t.Parallel()
+	s := newTestAgent(t)
+	s.start()
+	earlier := watched(apply("files", "/a", "1"))
+	earlier.Origin.Application = "web"
+	s.runOrder(s.order(1, earlier))
+	s.runOrder(s.inMode(wire.ModeObserved, 2, watched(apply("files", "/observed", "1"))))
+	s.stop()
+	s.start()
+	s.expectManaged("while observed", earlier)
+
+	later := watched(apply("files", "/b", "1"))
+	manage := s.inMode(wire.ModeManaged, 3, later)
+	manage.Epoch = 9
+	s.runOrder(manage)
+	s.expectManaged("when managed again", earlier, later)
+}

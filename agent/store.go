@@ -50,7 +50,7 @@ type store struct {
 
 	// earlier has, by journal.Key, the desired states that were applied before the host was observed, until an order
 	// applies or releases their resources. They aren't watched.
-	earlier map[string]json.RawMessage
+	earlier map[string]expectation
 }
 
 // stored is the format of the file. The checksum covers the exact bytes of Body.
@@ -64,7 +64,7 @@ type storedBody struct {
 	Catalogs     []string      `json:"catalogs"`
 	Observed     bool          `json:"observed,omitempty"`
 
-	Earlier map[string]json.RawMessage `json:"earlier,omitempty"`
+	Earlier map[string]expectation `json:"earlier,omitempty"`
 }
 
 // openStore reads the expectations, the desired states of the resources that the agent watches, from path. The file
@@ -163,7 +163,24 @@ func (s *store) lastApplied(resourceType, id string) json.RawMessage {
 		return x.Want
 	}
 
-	return s.earlier[journal.Key(resourceType, id)]
+	return s.earlier[journal.Key(resourceType, id)].Want
+}
+
+// applied returns, in any order, the resources that were applied and not released. They need not be watched.
+func (s *store) applied() []expectation {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	out := slices.Collect(maps.Values(s.earlier))
+	if s.observed {
+		return out
+	}
+
+	for _, ids := range s.expected {
+		out = slices.AppendSeq(out, maps.Values(ids))
+	}
+
+	return out
 }
 
 // forgetEarlier deletes a resource from earlier, unless the order only observes. The caller holds mu.
@@ -233,12 +250,12 @@ func (s *store) setObserved(observed bool) {
 	}
 
 	if s.earlier == nil {
-		s.earlier = map[string]json.RawMessage{}
+		s.earlier = map[string]expectation{}
 	}
 
 	for _, ids := range s.expected {
 		for _, x := range ids {
-			s.earlier[journal.Key(x.Type, x.Resource)] = x.Want
+			s.earlier[journal.Key(x.Type, x.Resource)] = x
 		}
 	}
 }

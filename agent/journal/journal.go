@@ -355,6 +355,20 @@ func (j *Journal) Next() (Progress, bool) {
 	return first.progress(), true
 }
 
+// Unfinished returns the orders that have no result yet, in any order.
+func (j *Journal) Unfinished() (orders []wire.Order) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+
+	for _, o := range j.contents.orders {
+		if o.result == nil {
+			orders = append(orders, *o.body)
+		}
+	}
+
+	return orders
+}
+
 // Begin records that a step is about to run. If the agent dies before the step's outcome is journaled, Next
 // returns note with the order. A step may begin more than once; the newest note counts.
 func (j *Journal) Begin(orderID string, step int, at time.Time, note json.RawMessage) error {

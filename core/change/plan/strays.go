@@ -31,9 +31,20 @@ const (
 
 func isStray(t *model.Task) bool { return t != nil && t.Verb == verbStray }
 
-// StrayTasks returns records for the candidates that applied lacks, grouped by application.
+// StrayTasks returns records for the candidates that applied lacks, grouped by application. It omits the resources of
+// a change that the agent is running, because its result will say whether they have reached the machine.
 func StrayTasks(r state.Reader, applied *model.AppliedRow, candidates []Stray) (tasks []model.Task) {
 	known := lastTasks(r, applied)
+	for _, change := range state.List[model.Change](r, model.OpenChangesOf(applied.HostID)) {
+		if change.Order == "" || change.Observed {
+			continue
+		}
+
+		for _, task := range lookup.WithTasks(r, change).Tasks {
+			known[keyOfTask(&task)] = &task
+		}
+	}
+
 	byApp := map[string][]Stray{}
 	for _, c := range candidates {
 		if known[resourceKey{c.Type, c.Resource}] == nil {

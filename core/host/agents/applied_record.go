@@ -358,9 +358,20 @@ func markAppliedUnknown(tx *state.Tx, hostID string) error {
 // recordStrays adds the resources that a host's agent manages to the host's AppliedRow, if a restore has lost them.
 func recordStrays(tx *state.Tx, hostID string, managed []plan.Stray) error {
 	return editApplied(tx, hostID, func(a *model.AppliedRow) error {
-		catalogs, err := putCatalogs(tx, a.OrgID, plan.StrayTasks(tx, a, managed))
+		isObserved := isObservedHost(tx, hostID)
+		onMachine := *a
+		if isObserved {
+			onMachine.Catalogs = a.BeforeObserving
+		}
+
+		catalogs, err := putCatalogs(tx, a.OrgID, plan.StrayTasks(tx, &onMachine, managed))
 		if err != nil || len(catalogs) == 0 {
 			return err
+		}
+
+		// Only these catalogs outlast the observation.
+		if isObserved {
+			a.BeforeObserving = slices.Concat(a.BeforeObserving, catalogs)
 		}
 
 		a.Catalogs = append(a.Catalogs, catalogs...)
