@@ -21,7 +21,8 @@ func reportApply(s *session, applyErr error) {
 		return
 	}
 
-	switch err := sendApplyReport(s, result); {
+	hasWaited := isSuccess(applyErr) && s.peek("detach") != "true"
+	switch err := sendApplyReport(s, result, hasWaited); {
 	case err == nil:
 	case exitStatus(err) == exitNotAllowed, model.CodeOf(err) == model.NotFound:
 		// The applies of someone who may not deploy say nothing about the site, and a new organization has no status.
@@ -63,7 +64,8 @@ func mistakeReason(dir string, err error) string {
 	return problem + ": see the output of the apply, or run muster plan"
 }
 
-func sendApplyReport(s *session, result model.ApplyResult) error {
+// sendApplyReport sends a result. hasWaited says that a successful apply has seen its hosts finish.
+func sendApplyReport(s *session, result model.ApplyResult, hasWaited bool) error {
 	// Most applies succeed, and have no problem to end.
 	if result.State == model.ApplySucceeded {
 		problems, err := s.cl.ListSiteProblems(s.ctx, s.org)
@@ -71,9 +73,9 @@ func sendApplyReport(s *session, result model.ApplyResult) error {
 			return err
 		}
 
-		// A command that doesn't wait knows nothing about the hosts.
+		// A command that detaches, or times out during a soak, knows only that the site was accepted.
 		isOnHosts := func(p model.SiteProblem) bool { return p.Site == s.expected.Site && p.State != model.ApplyRefused }
-		if s.peek("detach") == "true" && slices.ContainsFunc(problems, isOnHosts) {
+		if !hasWaited && slices.ContainsFunc(problems, isOnHosts) {
 			return nil
 		}
 	}

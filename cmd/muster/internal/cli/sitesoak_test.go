@@ -94,6 +94,25 @@ func TestTimeoutDuringASoakIsNoProblemOfTheSite(t *testing.T) {
 	hosts.Settle()
 	e.expect("apply --timeout 1s "+e.folder, exitWaitOver, "not done after 1s")
 	e.expectSiteProblem()
+
+	// No client is left to report this failure.
+	hosts.SetOnline("h00", false)
+	hosts.Advance(10 * time.Minute)
+	hosts.Settle()
+	e.prints("status", exitDone, "stopped  Apply site shop")
+}
+
+func TestTimeoutDuringASoakDoesNotEndAFailureOfTheSite(t *testing.T) {
+	t.Parallel()
+	e, hosts := soakingShop(t, 1)
+	hosts.Failing = []string{"h00"}
+	e.expectWhile(hosts.Settle, "apply "+e.folder, exitTasksFailed, "")
+
+	hosts.Failing = nil
+	e.ok("apply --detach " + e.folder)
+	hosts.Settle()
+	e.expect("apply --timeout 1s "+e.folder, exitWaitOver, "not done after 1s")
+	e.expectSiteProblem("shop  failed")
 }
 
 func TestSoakRestartsOnlyTheDefaultTimeout(t *testing.T) {
