@@ -120,7 +120,7 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 		plan.DeletedSecrets = c.selection.DeletedSecrets
 		plan.LeftAlone = c.selection.LeftAlone
 		plan.Offboarding = c.selection.Offboarding
-		c.repairs.AddToPlan(&plan)
+		c.repairs.AddToPlan(tx, &plan)
 		return err
 	})
 	if err != nil {

@@ -3,10 +3,13 @@ package rollout
 import (
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // waivedDrift is drift that no repair restores, but that other work of the same request may overwrite.
@@ -15,12 +18,13 @@ type waivedDrift struct {
 	drift *model.DriftRow
 }
 
-// AddToPlan adds the repairs to the plan of the request's edits, along with what both leave alone.
-func (p *Repairs) AddToPlan(out *model.Plan) {
+// AddToPlan adds the repairs to the plan of the request's edits, along with what both leave alone. tx is the dry run.
+func (p *Repairs) AddToPlan(tx *state.Tx, out *model.Plan) {
 	var previous *model.HostRow
 	for _, w := range p.waived {
 		if w.host != previous && p.mayRead(w.host.EnvID(), w.host.ID) {
-			agents.AddOverwrittenWaivers(p.State, out, w.host, p.retriedTasks(w.host))
+			tasks := slices.Concat(p.retriedTasks(w.host), p.movingTasks(tx, w.host))
+			agents.AddOverwrittenWaivers(p.State, out, w.host, tasks)
 		}
 
 		previous = w.host
@@ -47,4 +51,46 @@ func (p *Repairs) retriedTasks(host *model.HostRow) []model.Task {
 	}
 
 	return plan.Finish(revision.ViewOf(p.State, host.ID), host, work).Tasks
+}
+
+// movingTasks returns the tasks with which the repairs move a host to other values, by withdrawing canceled revisions
+// and by continuing stopped rollouts. It leaves tx as it is.
+func (p *Repairs) movingTasks(tx *state.Tx, host *model.HostRow) (tasks []model.Task) {
+	// A turn that can't be planned overwrites nothing, and its rollout will report the error.
+	_ = tx.RunAndDiscard(func() error {
+		if work := p.work[host.ID]; work.withdraws() {
+			if err := delivery.Withdraw(tx, host, work.Canceled, work.failedWork()); err != nil {
+				return err
+			}
+
+			tasks = tasksOnHost(tx, host.ID, delivery.OwnChanges(tx))
+		}
+
+		for _, s := range p.retried {
+			row, ok := state.Get[model.RolloutHostRow](tx, model.RolloutHostKey(s.Key(), host.ID))
+			if !ok || (row.State != model.RolloutPending && row.State != model.RolloutFailed) {
+				continue
+			}
+
+			if err := s.moveTarget(tx, host.ID); err != nil {
+				return err
+			}
+
+			tasks = append(tasks, tasksOnHost(tx, host.ID, changesOfTurn(tx, row))...)
+		}
+
+		return nil
+	})
+
+	return tasks
+}
+
+func tasksOnHost(r state.Reader, hostID string, changes []*model.Change) (tasks []model.Task) {
+	for _, change := range changes {
+		if change.HostID == hostID {
+			tasks = append(tasks, lookup.WithTasks(r, change).Tasks...)
+		}
+	}
+
+	return tasks
 }

@@ -28,6 +28,49 @@ func TestPlanNamesTheWaivedEditThatItOverwrites(t *testing.T) {
 	}
 }
 
+func TestPlanNamesTheWaivedEditThatAContinuedRolloutOverwrites(t *testing.T) {
+	t.Parallel()
+	e, site := assignedShop(t, 3)
+	e.ok("setting set greeting=own --host h02 --detach")
+	site.Settle()
+	e.edit("muster.yaml", "hello", "hi")
+	site.Failing = []string{"h00"}
+	e.ok("apply " + e.folder + " --detach --batch 1")
+	site.Settle()
+	for _, host := range []string{"h01", "h02"} {
+		site.Report(host, "web", "files/motd", `{"mode": "600"}`, model.Correction{})
+		e.ok("drift waive " + host + " /etc/motd --for 1h --reason incident")
+	}
+
+	plan := e.ok("plan " + e.folder)
+	_, rest, _ := strings.Cut(plan, "This overwrites waived edits")
+	overwritten, leftAlone, _ := strings.Cut(rest, "Left alone")
+	if !strings.Contains(overwritten, "h01") || strings.Contains(overwritten, "h02") ||
+		strings.Contains(leftAlone, "h01") {
+		t.Errorf("the plan should overwrite only the edit on h01:\n%s", plan)
+	}
+
+	site.Failing = nil
+	e.ok("apply " + e.folder + " --detach")
+	site.Settle()
+	if waivers := e.ok("drift list --waived"); strings.Contains(waivers, "h01") || !strings.Contains(waivers, "h02") {
+		t.Errorf("only h02 should keep its waiver:\n%s", waivers)
+	}
+}
+
+func TestPlanNamesTheWaivedEditThatAWithdrawalOverwrites(t *testing.T) {
+	t.Parallel()
+	e, site := assignedShop(t, 2)
+	e.ok("setting set greeting=hi --detach --batch 1")
+	site.Lead()
+	site.Work()
+	e.ok("rollout cancel --detach " + e.newestRollout())
+	site.Settle()
+	site.Report("h00", "web", "files/motd", `{"mode": "600"}`, model.Correction{})
+	e.ok("drift waive h00 /etc/motd --for 1h --reason incident")
+	e.prints("plan "+e.folder, exitDone, "was canceled", "This overwrites waived edits")
+}
+
 func TestSecondEditOfAWaivedFileDoesNotFailAnApply(t *testing.T) {
 	t.Parallel()
 	e, site := assignedShop(t, 1)
