@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/muster-hq/muster/core/change/delivery"
@@ -12,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -290,6 +292,7 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 		}
 
 		hostPlan.NewMachine = machines[place.host.ID] != nil
+		hostPlan.UnknownKeys = sync.OnceValue(func() []string { return unknownKeys(hostPlan.After, place.host.OrgID) })
 		if hostPlan.NewMachine && installations.IsExhausted() {
 			addNewSecrets(out, place.env+"/"+place.host.Name, &hostPlan)
 			out.LeftOut++
@@ -412,6 +415,33 @@ func noteOnceCommands(r state.Reader, host *model.HostRow, c *model.Change, show
 			shown[i].Note = strings.TrimSuffix(note+"; "+shown[i].Note, "; ")
 		}
 	}
+}
+
+// unknownKeys returns the variables whose values may change when new machines enroll: facts, properties, host lists,
+// the settings of roles that select by what machines report, and all settings that link or refer to those.
+func unknownKeys(view revision.View, orgID string) []string {
+	rows := slices.Concat(
+		state.List[model.SettingRow](view, model.PropertiesOf(orgID)),
+		state.List[model.SettingRow](view, model.HostListsOf(orgID)),
+	)
+
+	matcher := fleet.NewRoleMatcher(view, orgID)
+	for _, role := range matcher.Roles {
+		if matcher.ReadsMachines() && role.Untrusted != "" {
+			rows = append(rows, lookup.SettingRows(view, role.ID)...)
+		}
+	}
+
+	settings := slicesx.Map(rows, func(row *model.SettingRow) model.OwnerKeys {
+		return model.OwnerKeys{Owner: row.Owner, Keys: []string{row.Name}}
+	})
+
+	keys := []string{plan.FactsVariable}
+	for _, place := range revision.Places(orgID, settings, view) {
+		keys = append(keys, place.Key)
+	}
+
+	return keys
 }
 
 // planInstallation returns the changes that a new machine would receive once its agent has enrolled, without queuing

@@ -142,6 +142,9 @@ type HostPlan struct {
 	Budget     *int        // remaining bytes for diffs
 	NewMachine bool        // the machine does not exist yet
 
+	// UnknownKeys returns the variables whose values may change when the new machine enrolls.
+	UnknownKeys func() []string
+
 	applied map[resourceKey]*model.Task // read on first use
 	sides   map[string][2]*side         // results of sidesOf
 }
@@ -223,11 +226,17 @@ func (o *HostPlan) describeTask(change *model.Change, task *model.Task) model.Pl
 	if o.NewMachine && strings.Contains(doc.Error, unknownSystem) {
 		doc.Error = ""
 		doc.Note = "its steps are planned once the machine has reported its operating system"
-	} else if o.NewMachine && doc.Error != "" {
-		doc.Note = o.unknownProperties()
+	} else if o.NewMachine && doc.Error != "" && o.readsUnknownValues(task.AppID) {
+		doc.Note = "this may still work, because the application reads facts, properties or host lists that are not known yet"
 	}
 
 	return doc
+}
+
+// readsUnknownValues reports whether an application may render differently once a new machine has enrolled.
+func (o *HostPlan) readsUnknownValues(appID string) bool {
+	app, ok := state.Get[model.ApplicationRow](o.After, appID)
+	return !ok || readsAny(o.After, app, o.UnknownKeys())
 }
 
 // patchDetails returns the lines that a plan shows below a task that patches. The server encoded the task's arguments

@@ -283,16 +283,13 @@ func confirmSite(s *session, c *comparison) (planID string, err error) {
 
 // firstFailure describes the first step of a plan that is known to fail, or returns "".
 func firstFailure(p *model.Plan) string {
-	// A machine that doesn't exist yet has no facts, so a step that fails without them may still work.
 	isExisting := func(host string) bool { return !createsMachine(p, host) }
 	for _, g := range p.Groups {
-		if !slices.ContainsFunc(g.Hosts, isExisting) {
-			continue
-		}
-
+		hasMachine := slices.ContainsFunc(g.Hosts, isExisting)
 		for _, ch := range g.Changes {
 			for _, t := range ch.Tasks {
-				if t.Error != "" {
+				// For a new machine, a note says that the step may work once the machine has reported its facts.
+				if t.Error != "" && (hasMachine || t.Note == "") {
 					return fmt.Sprintf("%s would fail on %s: %s", withApplication(t.Description, t.Application),
 						someHosts(g.Hosts), t.Error)
 				}

@@ -111,7 +111,7 @@ func createsMachine(p *model.Plan, host string) bool {
 }
 
 // withBriefMachines returns a site's plan with one line for each new machine, which names its applications. Their steps
-// are only a guess until the machine has reported its facts.
+// are only a guess until the machine has reported its facts, so it keeps only the steps with errors.
 func withBriefMachines(p model.Plan) *model.Plan {
 	applications := map[string][]string{}
 	var groups []model.PlanGroup
@@ -127,6 +127,9 @@ func withBriefMachines(p model.Plan) *model.Plan {
 
 		if len(existing) > 0 {
 			group.Hosts = existing
+			groups = append(groups, group)
+		} else if failing := failingSteps(group.Changes); len(failing) > 0 {
+			group.Changes = failing
 			groups = append(groups, group)
 		}
 	}
@@ -148,6 +151,25 @@ func withBriefMachines(p model.Plan) *model.Plan {
 	}
 
 	return &p
+}
+
+// failingSteps returns the changes that have tasks with errors, without their other tasks.
+func failingSteps(changes []model.PlanChange) (failing []model.PlanChange) {
+	for _, change := range changes {
+		change.Tasks = slices.DeleteFunc(slices.Clone(change.Tasks), func(t model.PlanTask) bool { return t.Error == "" })
+		for i, task := range change.Tasks {
+			if task.Note != "" { // the step may work once the machine exists, so don't predict a failure
+				change.Tasks[i].Note = "can't be checked: " + task.Error + "; " + task.Note
+				change.Tasks[i].Error = ""
+			}
+		}
+
+		if len(change.Tasks) > 0 {
+			failing = append(failing, change)
+		}
+	}
+
+	return failing
 }
 
 func applicationsIn(changes []model.PlanChange) (names []string) {

@@ -196,6 +196,34 @@ func TestServerIsInstalledOnlyWithDestroy(t *testing.T) {
 	e.prints("apply --detach --destroy db1 "+e.folder, exitDone, "machine Dev/db1 is being created")
 }
 
+func TestPlanFailsForANewMachineUnlessItsErrorMayPass(t *testing.T) {
+	t.Parallel()
+	const site = `site: shop
+organization: acme
+environments: {Dev: {}}
+platforms: {rack: {driver: {className: ` + model.FreeDriver + `}}}
+settings: {peers: !hosts 'env:Dev', word: x}
+roles: {debian: {hosts: 'fact.os:debian', settings: {flavor: deb}}}
+hosts: {Dev/db1: {machine: true, platform: rack, applications: [db]}}
+`
+	sh := newShellWith(t, nil, func(cfg *api.Config, _ string) { cfg.Machines = manualMachines{} })
+	sh.ok("org create acme")
+	for expression, status := range map[string]int{
+		"word?number":      exitFailed,
+		"_facts.address":   exitDone,
+		"peers[0].address": exitDone,
+		"flavor":           exitDone,
+	} {
+		e := sh.writeSite("muster.yaml", site,
+			"applications/db.yaml", "files: [{name: conf, path: /conf, content: '${"+expression+"}'}]")
+		out, errs, got := e.run("plan " + e.folder)
+		says := map[int]string{exitFailed: "would fail: ", exitDone: "can't be checked: "}[status]
+		if got != status || !strings.Contains(out, says) {
+			t.Errorf("%s: got status %d, want %d and the error:\n%s%s", expression, got, status, out, errs)
+		}
+	}
+}
+
 func TestMachineStaysWithoutDestroy(t *testing.T) {
 	t.Parallel()
 	sh := newShellWith(t, nil, func(cfg *api.Config, _ string) { cfg.Machines = manualMachines{} })
