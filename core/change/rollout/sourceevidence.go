@@ -26,6 +26,16 @@ type failedValue struct {
 	values   plan.Values
 }
 
+// failedValueID is the same for all hosts that have failed with a value.
+type failedValueID struct {
+	appID, version, key string
+	setting             plan.Value
+}
+
+func (f failedValue) id() failedValueID {
+	return failedValueID{f.appID, f.values.Version, f.key, f.values.Settings[f.key]}
+}
+
 func (f failedValue) isIn(host plan.HostValues) bool {
 	if f.key == "" {
 		return host[f.appID].Version == f.values.Version
@@ -155,12 +165,19 @@ func (s status) failedValuesIn(
 ) (failed []failedValue) {
 	own := slicesx.Filter(promoted, func(rev *model.RevisionRow) bool { return slices.Contains(s.Revisions, rev.ID) })
 	rows := s.where(func(row *model.RolloutHostRow) bool { return row.EnvID == env.ID })
+
+	// Many hosts usually fail with the same values, and each value has to be compared with all other hosts.
+	isJudged := map[failedValueID]bool{}
 	for _, row := range rows {
 		for _, f := range valuesFailedBy(r, row) {
 			installs := func(change *model.Change) bool { return slices.Contains(change.Installs, f.appID) }
 			isNew := isWrittenBy(r, own, f.source()) || (f.key == "" && slices.ContainsFunc(agents.ChangesOf(r, row), installs))
-			hasPassed := func(other *model.RolloutHostRow) bool { return f.wasPassedBy(r, other) }
-			if isNew && !slices.ContainsFunc(rows, hasPassed) {
+			if !isNew || isJudged[f.id()] {
+				continue
+			}
+
+			isJudged[f.id()] = true
+			if !slices.ContainsFunc(rows, func(other *model.RolloutHostRow) bool { return f.wasPassedBy(r, other) }) {
 				f.revision = number
 				failed = append(failed, f)
 			}
