@@ -367,3 +367,17 @@ func TestSecondSilentHostNeedsADecision(t *testing.T) {
 	s.do(control(id, "resume"))
 	s.expectFile("web", "T1 v2 w1", s.p3, s.s1)
 }
+
+func TestStopNamesWhatNoHostHasPassed(t *testing.T) {
+	for want, mistake := range map[string]request{
+		"web: setting v, setting w": apply(set(prod, "v", bad), set(prod, "w", "w2")),
+		"web: this version":         apply(setTemplate("web", bad)),
+	} {
+		t.Run(want, func(t *testing.T) {
+			s := newShop(t)
+			id := s.do(mistake.with("canary=p1"))
+			s.do(apply(setTier(s.p1, "none")))
+			s.expectStopped(id, untriedReason+" (application "+want+")")
+		})
+	}
+}

@@ -350,7 +350,7 @@ func TestStoppedRolloutNoticesThatAnotherRevisionHasRepairedItsCanary(t *testing
 		value      string
 		wantReason string
 	}{
-		"only in Prod":  {"v2", untriedReason},
+		"only in Prod":  {"v2", untriedReason + " (application web: setting v)"},
 		"still failing": {bad + "2", "the canary failed"},
 		"fails check":   {sick, "the canary failed"},
 	} {

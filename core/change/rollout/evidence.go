@@ -1,8 +1,10 @@
 package rollout
 
 import (
+	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/muster-hq/muster/core/change/delivery"
@@ -13,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freemarker"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // A host vouches only for the values that it has tried. This file compares what hosts have failed, what hosts have
@@ -27,9 +30,11 @@ const (
 	barred                  // it would receive a value that has failed, and that no host has passed
 )
 
-// untriedReason is the reason for model.StopUntried.
-const untriedReason = "no host has passed this revision, because the hosts that failed it are gone or have other " +
-	"values now: correct or revert it"
+// untriedReason returns the reason for model.StopUntried. culprit is a result of repeatedPart.
+func untriedReason(culprit string) string {
+	return "no host has passed this revision, because the hosts that failed it are gone or have other " +
+		"values now: correct or revert it (" + culprit + ")"
+}
 
 // evidence is what hosts have shown about the values of a rollout, and of the rollouts that it has replaced.
 type evidence struct {
@@ -255,7 +260,7 @@ func (e *evidence) judge(f failure, next prospect) verdict {
 	hasPassedSince := func(w *witness) bool { return !w.row.Ended.Before(f.row.Ended) }
 
 	switch {
-	case next.from != nil && e.repeats(f, next.from, next.to): // an action may find its values long in effect
+	case e.repeatedPart(f, next.from, next.to) != "":
 		return barred
 	case slices.ContainsFunc(f.doubtsAbout(next), lacksWitness), !e.hasWitness(hasPassedSince):
 		return unproven
@@ -298,11 +303,12 @@ func newSettings(from, to plan.Values) (values []plan.Value) {
 	return values
 }
 
-// repeats reports whether a turn brings a host a part of a failure that no host has passed. Silence doesn't show that a
-// value is wrong, so it bars nothing. Neither does a part that the failed host already had.
-func (e *evidence) repeats(f failure, from, to plan.HostValues) bool {
-	if f.row.Lost || e.isUndone {
-		return false
+// repeatedPart names what a turn brings a host of a failure although no host has passed it, or returns "". Silence
+// doesn't show that a value is wrong, so it bars nothing. Neither does a part that the failed host already had.
+func (e *evidence) repeatedPart(f failure, from, to plan.HostValues) string {
+	// An action that edits nothing may find its values long in effect.
+	if from == nil || f.row.Lost || e.isUndone {
+		return ""
 	}
 
 	// Values that have each passed may still fail together. A new version of some suspect is the likelier explanation.
@@ -317,33 +323,51 @@ func (e *evidence) repeats(f failure, from, to plan.HostValues) bool {
 			continue
 		}
 
-		parts := partsOf(f.values[appID])
-		if !hasNewVersion {
-			parts = append(parts, f.values[appID].HasSameSettings)
-		}
-
-		for _, isIn := range parts {
+		isRepeated := func(isIn func(plan.Values) bool) bool {
 			hasPassed := func(w *witness) bool { return e.knows(w, appID) && isIn(w.values()[appID]) }
 			isOld := isIn(from[appID]) || (f.before != nil && isIn(f.before[appID]))
-			if isIn(to[appID]) && !isOld && !e.hasWitness(hasPassed) {
-				return true
-			}
+			return isIn(to[appID]) && !isOld && !e.hasWitness(hasPassed)
+		}
+
+		names := partNames(f.values[appID], isRepeated)
+		if len(names) == 0 && !hasNewVersion && isRepeated(f.values[appID].HasSameSettings) {
+			names = []string{"this combination of values"}
+		}
+
+		if len(names) > 0 {
+			return e.describeApplication(appID) + ": " + strings.Join(names, ", ")
 		}
 	}
 
-	return false
+	return ""
 }
 
-// partsOf returns a test for each possible cause of a failure: the application's version, and each of its settings.
-func partsOf(failed plan.Values) []func(plan.Values) bool {
-	parts := []func(plan.Values) bool{
-		func(other plan.Values) bool { return other.Version == failed.Version },
-	}
-	for key, value := range failed.Settings {
-		parts = append(parts, func(other plan.Values) bool { return other.Settings[key].Equal(value) })
+// partNames names the possible causes of a failure that match: the application's version, and each of its settings.
+// matches receives a test for whether other values have that part.
+func partNames(failed plan.Values, matches func(isIn func(plan.Values) bool) bool) (names []string) {
+	if matches(func(other plan.Values) bool { return other.Version == failed.Version }) {
+		if failed.Version == "" {
+			return []string{"its removal"}
+		}
+
+		names = append(names, "this version")
 	}
 
-	return parts
+	for _, key := range slices.Sorted(maps.Keys(failed.Settings)) {
+		if matches(func(other plan.Values) bool { return other.Settings[key].Equal(failed.Settings[key]) }) {
+			names = append(names, "setting "+key)
+		}
+	}
+
+	return names
+}
+
+func (e *evidence) describeApplication(appID string) string {
+	if app, ok := state.Get[model.ApplicationRow](e.r, appID); ok {
+		return "application " + app.Name
+	}
+
+	return "a deleted application"
 }
 
 // knows reports whether a witness has an application, or has removed it in its turn.
@@ -411,18 +435,37 @@ func (e *evidence) judgeWave(rows []*model.RolloutHostRow) (strictest verdict, h
 	return strictest, host
 }
 
-// barsRollout reports whether one of the remaining hosts is barred. That includes the hosts that would enroll after the
-// release.
-func (e *evidence) barsRollout() bool {
-	isBarred := func(row *model.RolloutHostRow) bool { return e.verdictOn(row) == barred }
-	return slices.ContainsFunc(e.s.in(model.RolloutPending), isBarred) || slices.ContainsFunc(e.failures, e.barsNewHosts)
+// barReason returns why one of the remaining hosts is barred, or "". That includes the hosts that would enroll after
+// the release.
+func (e *evidence) barReason() string {
+	for _, row := range e.s.in(model.RolloutPending) {
+		if e.verdictOn(row) == barred {
+			return e.hostBarReason(row)
+		}
+	}
+
+	for _, f := range e.failures {
+		if culprit := e.partForNewHosts(f); culprit != "" {
+			return untriedReason(culprit)
+		}
+	}
+
+	return ""
 }
 
-// barsNewHosts reports whether a host has failed with an unreleased setting, and only its own settings hide that now.
-func (e *evidence) barsNewHosts(f failure) bool {
+// hostBarReason returns the reason why a host has the verdict barred.
+func (e *evidence) hostBarReason(row *model.RolloutHostRow) string {
+	next, _ := e.s.foresee(e.r, row.HostID) // it has succeeded for the verdict
+	culprits := slicesx.Map(e.failures, func(f failure) string { return e.repeatedPart(f, next.from, next.to) })
+	return untriedReason(cmp.Or(culprits...))
+}
+
+// partForNewHosts is like repeatedPart for the hosts that would enroll after the release. They receive an unreleased
+// setting that only an exception hides from the failed host.
+func (e *evidence) partForNewHosts(f failure) string {
 	unreleased, ok := state.Get[model.UnreleasedRow](e.r, e.s.Key())
 	if !ok || e.witnesses[f.row.HostID] == nil {
-		return false
+		return ""
 	}
 
 	var to plan.HostValues
@@ -430,6 +473,9 @@ func (e *evidence) barsNewHosts(f failure) bool {
 		to, err = plan.InheritedValues(tx, revision.Next(tx, f.row.HostID, unreleased))
 		return err
 	})
+	if err != nil {
+		return "the values for new hosts are unknown"
+	}
 
 	// Only the settings that the rollout edits would be new for such a host.
 	edited := state.MustRowSet(e.r, e.s.OrgID, unreleased.Before)
@@ -440,7 +486,7 @@ func (e *evidence) barsNewHosts(f failure) bool {
 		from[appID] = values
 	}
 
-	return err != nil || e.repeats(f, from, to)
+	return e.repeatedPart(f, from, to)
 }
 
 // foresee takes a host's turn in a dry run.

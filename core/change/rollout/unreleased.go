@@ -41,8 +41,8 @@ func (w World) nextUnreleased(r state.Reader, s status) step {
 		return step{}
 	}
 
-	if s.evidence(r).barsRollout() {
-		return s.stop(model.StopUntried, untriedReason)
+	if reason := s.evidence(r).barReason(); reason != "" {
+		return s.stop(model.StopUntried, reason)
 	}
 
 	return step{rollout: &ro, finish: s.finish}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/muster-hq/muster/core/change/delivery"
@@ -260,6 +261,7 @@ func (s status) stopOrContinue(r state.Reader, due *stop) step {
 func (s status) reviewStop(r state.Reader, due *stop) step {
 	ro := *s.RolloutRow
 	ro.Continues = false // a retry gets one chance to continue the rollout
+	barReason := sync.OnceValue(func() string { return s.evidence(r).barReason() })
 	switch {
 	case due != nil && (s.StoppedBy(model.StopUntried) || due.cause == model.StopLostHosts):
 		ro.Stop(due.cause, due.reason)
@@ -268,8 +270,8 @@ func (s status) reviewStop(r state.Reader, due *stop) step {
 		ro.Waves.Canary = s.returnedHost(r)
 		ro.Halt = ""
 		ro.Reason = ""
-	case s.evidence(r).barsRollout():
-		ro.Stop(model.StopUntried, untriedReason)
+	case barReason() != "":
+		ro.Stop(model.StopUntried, barReason())
 	case s.isAskedToContinue(r):
 		ro.Halt = ""
 		ro.Reason = ""
@@ -328,9 +330,10 @@ func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
 
 	// There is no evidence yet while the failed hosts, and the hosts that they follow, are going first.
 	if len(s.recovering()) == 0 {
-		switch strictest, host := s.evidence(r).judgeWave(rows); strictest {
+		evidence := s.evidence(r)
+		switch strictest, host := evidence.judgeWave(rows); strictest {
 		case barred:
-			return s.stop(model.StopUntried, untriedReason)
+			return s.stop(model.StopUntried, evidence.hostBarReason(host))
 		case unproven:
 			rows = []*model.RolloutHostRow{host}
 			if !s.isCanaryWaiting() && host.Failing != model.FailingOther {
