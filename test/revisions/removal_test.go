@@ -239,3 +239,37 @@ func TestRestoreDoesNotSendTheRetryOfARemoval(t *testing.T) {
 	s.do(control(retry, "resume"))
 	s.expectRuns(s.p1, "uninstall-web", 1)
 }
+
+func TestHostThatMissedARemovalWaitsForTheActionThatUndoesIt(t *testing.T) {
+	label := func(tier string) request { return action("env:Prod", "label", object{"labels": object{"tier": tier}}) }
+	for name, undo := range map[string]request{
+		"install": action("env:Prod", "install", object{"application": "web"}),
+		"label":   label("web"),
+	} {
+		for verb, uninstalls := range map[string]int{"resume": 0, "cancel": 1} {
+			t.Run(name+", "+verb, func(t *testing.T) {
+				s := newShop(t)
+				s.setOffline(s.p2, true)
+				s.do(label("none"))
+				back := s.hold(undo)
+				s.reconnect(s.p2)
+				s.expectUntouched(s.p2)
+
+				s.do(control(back, verb))
+				s.expectFinishedBy(apply())
+				s.expectRuns(s.p2, "uninstall-web", uninstalls)
+				s.expectFile("web", s.p1.files[fileOf("web")], s.p2)
+			})
+		}
+	}
+}
+
+func TestHostThatAnActionOmitsDoesNotWaitForIt(t *testing.T) {
+	afterMissedRemoval(t, func(s *shop) {
+		back := s.hold(action("env:Prod !name:p3", "install", object{"application": "web"}))
+		s.reconnectAll()
+		s.expectRuns(s.p3, "uninstall-web", 1)
+		s.do(control(back, "resume"))
+		s.expectKept(s.p2)
+	})
+}

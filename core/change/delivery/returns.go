@@ -1,13 +1,16 @@
 package delivery
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // A host that has missed a removal must not catch up on it while an open rollout is bringing the application back. Its
@@ -34,34 +37,100 @@ func returnsAwaitedBy(r state.Reader, change *model.Change) (rollouts []string) 
 		return nil
 	}
 
-	for _, u := range revision.ListUnreleased(r, change.OrgID) {
-		if !u.Open || slices.Contains(revision.PositionOf(r, change.HostID), u.Rollout) {
+	turns := upcomingTurns(r, change.OrgID, change.HostID)
+	if len(turns) == 0 {
+		return nil
+	}
+
+	// The retry of a failed removal is not in the baseline. NextOrder drops it instead, because its failure remains.
+	for _, sent := range plan.LoadTarget(r, change.OrgID, change.From) {
+		if !change.Removes(sent.AppID) {
 			continue
 		}
 
-		// The retry of a failed removal is not in the baseline. NextOrder drops it instead, because its failure remains.
-		assigned := assignedIn(revision.Next(r, change.HostID, u), revision.ViewOf(r, change.HostID))
-		returns := func(sent plan.TargetEntry) bool {
-			return change.Removes(sent.AppID) && slices.Contains(assigned, sent.AppID)
-		}
-		if slices.ContainsFunc(plan.LoadTarget(r, change.OrgID, change.From), returns) {
-			rollouts = append(rollouts, u.Rollout)
+		for _, turn := range restoringTurns(r, change.HostID, sent.AppID, turns) {
+			rollouts = appendNew(rollouts, turn.rollout)
 		}
 	}
 
 	return rollouts
 }
 
-// assignedIn returns the IDs of the applications that a view's host would have in a future version of the state.
-func assignedIn(future state.Reader, view revision.View) []string {
+// upcomingTurn is a turn that a host has yet to take. It delivers either revisions or an action.
+type upcomingTurn struct {
+	rollout   string
+	revisions *model.UnreleasedRow
+	action    *model.HostAction
+}
+
+// upcomingTurns returns the turns that may assign applications to a host.
+func upcomingTurns(r state.Reader, orgID, hostID string) (turns []upcomingTurn) {
+	for _, u := range revision.ListUnreleased(r, orgID) {
+		if u.Open && !slices.Contains(revision.PositionOf(r, hostID), u.Rollout) {
+			turns = append(turns, upcomingTurn{rollout: u.Rollout, revisions: u})
+		}
+	}
+
+	for _, ro := range OpenActions(r, orgID) {
+		mayAssign := ro.Action.Action == "install" || ro.Action.Action == "label"
+		if mayAssign && ro.Outcome == "" && awaitsAction(r, ro, hostID) {
+			turns = append(turns, upcomingTurn{rollout: ro.ID, action: ro.Action})
+		}
+	}
+
+	return turns
+}
+
+// awaitsAction reports whether a rollout has yet to run its action on a host.
+func awaitsAction(r state.Reader, ro *model.RolloutRow, hostID string) bool {
+	if row, ok := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(ro.Key(), hostID)); ok {
+		return row.State == model.RolloutPending && !row.Follows
+	}
+
+	return ro.Unlisted > 0 && slices.Contains(*state.MustDecode[[]string](r, ro.OrgID, ro.Selected), hostID)
+}
+
+// restoringTurns returns the turns that assign an application to a host.
+func restoringTurns(r state.Reader, hostID, appID string, turns []upcomingTurn) []upcomingTurn {
+	restore := func(some ...upcomingTurn) bool { return slices.Contains(assignedAfter(r, hostID, some), appID) }
+	return slicesx.Filter(turns, func(turn upcomingTurn) bool { return restore(turn) })
+}
+
+// assignedAfter returns the IDs of the applications that a host would have after some turns.
+func assignedAfter(r state.Reader, hostID string, turns []upcomingTurn) []string {
+	var revisions []*model.UnreleasedRow
+	var actions []*model.HostAction
+	for _, turn := range turns {
+		if turn.action != nil {
+			actions = append(actions, turn.action)
+		} else {
+			revisions = append(revisions, turn.revisions)
+		}
+	}
+
+	return assignedIn(revision.Next(r, hostID, revisions...), revision.ViewOf(r, hostID), actions...)
+}
+
+// assignedIn returns the IDs of the applications that a view's host would have in a future version of the state, after
+// some actions that install an application or set labels.
+func assignedIn(future state.Reader, view revision.View, actions ...*model.HostAction) (assigned []string) {
 	host, ok := state.Get[model.HostRow](future, view.HostID())
 	if !ok {
 		return nil
 	}
 
+	latest := revision.Latest(view)
+	for _, action := range actions {
+		if action.Action == "label" {
+			host = Relabeled(host, action.Labels)
+		} else if app, err := lookup.ByName[model.ApplicationRow](latest, host.OrgID, action.Application); err == nil {
+			assigned = append(assigned, app.ID)
+		}
+	}
+
 	// The installations of roles get their rows only in the host's turn.
 	_, membership := newMembershipPlanner(future, host.OrgID).next(host, causeOfWrite(view, host.ID))
-	assigned := slices.Clone(membership.AppIDs)
+	assigned = append(assigned, membership.AppIDs...)
 	for _, installed := range state.List[model.InstallationRow](future, model.InstallationsOf(host.ID)) {
 		if !installed.ByRole {
 			assigned = append(assigned, installed.AppID)
@@ -69,6 +138,21 @@ func assignedIn(future state.Reader, view revision.View) []string {
 	}
 
 	return assigned
+}
+
+// Relabeled returns a copy of a host with some labels changed. A nil value removes the label.
+func Relabeled(host *model.HostRow, labels map[string]*string) *model.HostRow {
+	changed := *host
+	changed.Labels = model.Labels{}
+	maps.Copy(changed.Labels, host.Labels)
+	for key, value := range labels {
+		delete(changed.Labels, key)
+		if value != nil {
+			changed.Labels[key] = *value
+		}
+	}
+
+	return &changed
 }
 
 // ReturnReason explains that a host is waiting for its AwaitedReturns. It returns "" if there are none.

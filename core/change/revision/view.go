@@ -105,11 +105,19 @@ func pastRows(r state.Reader, row *model.RevisionRow, track model.TrackID) *stat
 	})
 }
 
-// Next returns the view that a host would have after its turn in an open rollout.
-func Next(r state.Reader, hostID string, u *model.UnreleasedRow) View {
+// Next returns the view that a host would have after its turns in some open rollouts.
+func Next(r state.Reader, hostID string, open ...*model.UnreleasedRow) View {
+	if len(open) == 0 {
+		return ViewOf(r, hostID)
+	}
+
 	latest := Latest(r)
-	ahead := advanced(PositionOf(latest, hostID), u)
-	return View{reader: At(latest, u.OrgID, TrackOfHost(latest, hostID), ahead...), latest: latest, hostID: hostID}
+	ahead := PositionOf(latest, hostID)
+	for _, u := range open {
+		ahead = advanced(ahead, u)
+	}
+
+	return View{reader: At(latest, open[0].OrgID, TrackOfHost(latest, hostID), ahead...), latest: latest, hostID: hostID}
 }
 
 // version is a result of At. Unlike a View, it belongs to no host.

@@ -352,21 +352,15 @@ func (t *target) move() error {
 }
 
 func (t *target) label() error {
-	labels := model.Labels{}
-	maps.Copy(labels, t.host.Labels)
 	t.undo = &model.HostAction{Action: "label", Labels: map[string]*string{}}
-	for key, value := range t.Labels {
+	for key := range t.Labels {
 		t.undo.Labels[key] = nil
-		if old, ok := labels[key]; ok {
+		if old, ok := t.host.Labels[key]; ok {
 			t.undo.Labels[key] = &old
-		}
-
-		delete(labels, key)
-		if value != nil {
-			labels[key] = *value
 		}
 	}
 
+	labels := delivery.Relabeled(t.host, t.Labels).Labels
 	if maps.Equal(labels, t.host.Labels) {
 		return needless("it has these labels already")
 	}
