@@ -273,3 +273,24 @@ func TestHostThatAnActionOmitsDoesNotWaitForIt(t *testing.T) {
 		s.expectKept(s.p2)
 	})
 }
+
+func TestHostKeepsAnApplicationThatOnlyTwoRolloutsTogetherRestore(t *testing.T) {
+	for name, label := range map[string]func(*shop) request{
+		"edit":   func(s *shop) request { return apply(setTier(s.p2, "new"), setTemplate("motd", "M2")) },
+		"action": func(*shop) request { return action("name:p2", "label", object{"labels": object{"tier": "new"}}) },
+	} {
+		for first := range 2 {
+			t.Run(fmt.Sprint(name, first), func(t *testing.T) {
+				afterMissedRemoval(t, func(s *shop) {
+					s.do(setTier(s.p1, "new"))
+					ids := []string{s.hold(apply(createRole("new", "label.tier:new", "web"))), s.hold(label(s))}
+					s.reconnectAll()
+					s.expectUntouched(s.p2)
+					s.do(control(ids[first], "resume"))
+					s.do(control(ids[1-first], "resume"))
+					s.expectKept(s.p2)
+				})
+			})
+		}
+	}
+}

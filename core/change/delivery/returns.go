@@ -90,10 +90,23 @@ func awaitsAction(r state.Reader, ro *model.RolloutRow, hostID string) bool {
 	return ro.Unlisted > 0 && slices.Contains(*state.MustDecode[[]string](r, ro.OrgID, ro.Selected), hostID)
 }
 
-// restoringTurns returns the turns that assign an application to a host.
+// restoringTurns returns the turns that assign an application to a host, each by itself or else together.
 func restoringTurns(r state.Reader, hostID, appID string, turns []upcomingTurn) []upcomingTurn {
 	restore := func(some ...upcomingTurn) bool { return slices.Contains(assignedAfter(r, hostID, some), appID) }
-	return slicesx.Filter(turns, func(turn upcomingTurn) bool { return restore(turn) })
+	alone := slicesx.Filter(turns, func(turn upcomingTurn) bool { return restore(turn) })
+	if len(alone) > 0 || len(turns) == 1 || !restore(turns...) {
+		return alone
+	}
+
+	// It takes several, such as one for a role and one for the label that it selects. Don't wait for the others.
+	needed := turns
+	for _, turn := range turns {
+		if rest := slicesx.Filter(needed, func(other upcomingTurn) bool { return other != turn }); restore(rest...) {
+			needed = rest
+		}
+	}
+
+	return needed
 }
 
 // assignedAfter returns the IDs of the applications that a host would have after some turns.
