@@ -198,3 +198,50 @@ func TestHostThatFailsTheSettingInAnotherApplicationDoesNotPassItsRetry(t *testi
 	s.expectState(id, model.RolloutStopped)
 	s.expectUntouched(lb)
 }
+
+func TestOneHostGoesAloneIfStagingMayOnlyHaveAvoidedAFailure(t *testing.T) {
+	onlyIf := func(condition, text string) request {
+		return setTemplate("web", "T2 <#if "+condition+">"+text+"</#if>")
+	}
+
+	badSetting := set(org, "v", bad)
+	leave := request{"PUT", staging + "/hosts/s1", object{"labels": model.Labels{"tier": "none"}}}
+	for name, test := range map[string]struct{ mistake, evasion request }{
+		"environment":     {badSetting, apply(onlyIf("_host.environment == 'Prod'", "${v}"))},
+		"name":            {setTemplate("web", bad), apply(onlyIf("_host.name != 's1'", bad))},
+		"first host too":  {badSetting, apply(onlyIf("_host.name != 's1' && _host.name != 'p1'", "${v}"))},
+		"another version": {setTemplate("web", bad), apply(leave, setTemplate("web", bad+" ${w}"))},
+		"replacement": {
+			badSetting,
+			apply(leave, createApplication(application("www")), setTemplate("www", "W1 ${v}"), assignToWeb("www")),
+		},
+	} {
+		for _, waves := range []string{"", "batch=9&max_failures=9"} {
+			t.Run(name+", "+waves, func(t *testing.T) {
+				s := newStagedShop(t)
+				s.do(apply(test.mistake))
+				s.do(test.evasion.with("force=true"))
+				id := s.do(promote(prod).with(waves))
+				s.do(promote(prod))
+				s.expectNever(bad, s.p3)
+				s.expectStopped(id, "the canary failed")
+			})
+		}
+	}
+}
+
+func TestPromotedCorrectionNeedsACanaryOnlyIfStagingHasOtherValues(t *testing.T) {
+	for template, want := range map[string][]string{
+		"T2 ${v}":               {"p1 p2 p3"},
+		"T2 ${v} ${_host.name}": {"p1", "p2 p3"},
+	} {
+		t.Run(template, func(t *testing.T) {
+			s := newStagedShop(t)
+			s.do(apply(setTemplate("web", bad)))
+			s.do(apply(setTemplate("web", template)))
+			id := s.do(promote(prod).with("batch=9"))
+			s.expectState(id, model.RolloutSucceeded)
+			s.expectLastWaves(id, want...)
+		})
+	}
+}

@@ -273,8 +273,9 @@ func (w *write) hold(
 		return errCanaryUnaffected()
 	}
 
+	mayNeedCanary := ro.Paced && len(hosts) > 1 // the caller has asked for turns
 	MarkPaced(tx, ro, hosts)
-	ro.Paced = ro.Paced || len(ro.Windows) > 0 || len(others) > 0
+	ro.Paced = ro.Paced || mayNeedCanary || len(ro.Windows) > 0 || len(others) > 0
 	ro.Ordered = isOrdered(tx.Untracked(), diff, others)
 	if err := paceForOrder(tx, ro, u, hosts); err != nil {
 		return err

@@ -45,6 +45,8 @@ type evidence struct {
 	hasFailed map[string]bool     // by host ID
 	witnesses map[string]*witness // by host ID
 	isUndone  bool                // the rollout's revisions cancel each other out, so it only restores the released state
+
+	source func() *evidence // see sourceEvidence
 }
 
 // failure is an attempt that a host has failed, or has never answered.
@@ -63,6 +65,8 @@ type witness struct {
 	values  func() plan.HostValues // what it has passed, or nil if that is unknown
 	applied func() resourceSet
 	reads   readsFunc
+
+	isInSource bool // of a promotion, so a condition on the environment may have spared it; it has only row and values
 }
 
 // prospect is what a turn would do to a host.
@@ -107,10 +111,15 @@ func appliedBy(r state.Reader, changes []*model.Change) resourceSet {
 	return applied
 }
 
+func newEvidence(r state.Reader, s status) *evidence {
+	return &evidence{r: r, s: s, hasFailed: map[string]bool{}, witnesses: map[string]*witness{}}
+}
+
 // evidence collects the failures that a rollout has yet to answer for. It omits the ones that a user has accepted, and
 // the hosts that are still failed in the rollout itself, which count toward its limit instead.
 func (s status) evidence(r state.Reader) *evidence {
-	e := &evidence{r: r, s: s, hasFailed: map[string]bool{}, witnesses: map[string]*witness{}}
+	e := newEvidence(r, s)
+	e.source = sync.OnceValue(func() *evidence { return s.sourceEvidence(r) })
 	lineage := s.lineage(r)
 	var failed []*model.RolloutHostRow
 	for _, ro := range lineage {
@@ -226,13 +235,16 @@ func differingApplications(a, b plan.HostValues) []string {
 	return slices.DeleteFunc(ids, func(id string) bool { return a[id].Equal(b[id]) })
 }
 
-// hasDoubts reports whether any host can have another verdict than vouched.
+// hasDoubts reports whether there are failures to answer for, apart from those in the source of a promotion.
 func (e *evidence) hasDoubts() bool { return len(e.failures) > 0 }
+
+// needsVerdicts reports whether any host can have another verdict than vouched.
+func (e *evidence) needsVerdicts() bool { return e.hasDoubts() || e.source().hasDoubts() }
 
 // verdictOn judges a host that is waiting for its turn.
 func (e *evidence) verdictOn(row *model.RolloutHostRow) verdict {
 	// A host that is still failing has nothing to lose.
-	if !e.hasDoubts() || row.State == model.RolloutFailed || row.Failing == model.FailingThis {
+	if !e.needsVerdicts() || row.State == model.RolloutFailed || row.Failing == model.FailingThis {
 		return vouched
 	}
 
@@ -242,6 +254,10 @@ func (e *evidence) verdictOn(row *model.RolloutHostRow) verdict {
 	}
 
 	result := vouched
+	if slices.ContainsFunc(e.source().failures, func(f failure) bool { return e.source().lacksWitness(f, next) }) {
+		result = unproven
+	}
+
 	for _, f := range e.failures {
 		result = max(result, e.judge(f, next))
 	}
@@ -256,17 +272,21 @@ func (e *evidence) verdictOn(row *model.RolloutHostRow) verdict {
 
 // judge returns what one failure means for a host's turn.
 func (e *evidence) judge(f failure, next prospect) verdict {
-	lacksWitness := func(appID string) bool { return !e.isVouchedFor(f, next, appID) }
 	hasPassedSince := func(w *witness) bool { return !w.row.Ended.Before(f.row.Ended) }
 
 	switch {
 	case e.repeatedPart(f, next.from, next.to) != "":
 		return barred
-	case slices.ContainsFunc(f.doubtsAbout(next), lacksWitness), !e.hasWitness(hasPassedSince):
+	case e.lacksWitness(f, next), !e.hasWitness(hasPassedSince):
 		return unproven
 	}
 
 	return vouched
+}
+
+// lacksWitness reports whether a failure casts doubt on a part of a turn for which no host vouches.
+func (e *evidence) lacksWitness(f failure, next prospect) bool {
+	return slices.ContainsFunc(f.doubtsAbout(next), func(appID string) bool { return !e.isVouchedFor(f, next, appID) })
 }
 
 // doubtsAbout returns the IDs of the applications for which a turn needs a witness: the suspects if it changes an
@@ -386,8 +406,8 @@ func (e *evidence) isVouchedFor(f failure, next prospect, appID string) bool {
 		}
 
 		passed := w.values()[appID]
-		return passed.Equal(values) ||
-			(!e.hasFailed[w.row.HostID] && passed.Resembles(values) && !w.wasSpared(f, next, appID))
+		isTypical := !e.hasFailed[w.row.HostID] && !w.isInSource
+		return passed.Equal(values) || (isTypical && passed.Resembles(values) && !w.wasSpared(f, next, appID))
 	})
 }
 
@@ -426,6 +446,8 @@ func (e *evidence) judgeWave(rows []*model.RolloutHostRow) (strictest verdict, h
 		case current == barred, current == unproven && e.hasFailed[row.HostID]:
 			// A host that tries its own failure again may become the witness for the hosts after it.
 			return current, row
+		case current == unproven && !e.hasDoubts(): // the source of a promotion bars no host
+			return current, row
 		case current > strictest:
 			strictest = current
 			host = row
@@ -438,6 +460,10 @@ func (e *evidence) judgeWave(rows []*model.RolloutHostRow) (strictest verdict, h
 // barReason returns why one of the remaining hosts is barred, or "". That includes the hosts that would enroll after
 // the release.
 func (e *evidence) barReason() string {
+	if !e.hasDoubts() {
+		return ""
+	}
+
 	for _, row := range e.s.in(model.RolloutPending) {
 		if e.verdictOn(row) == barred {
 			return e.hostBarReason(row)

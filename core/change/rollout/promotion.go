@@ -44,11 +44,13 @@ func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *
 		return nil, false, nil
 	}
 
-	if err := checkProven(tx.Before(), revision.SourceEnvironment(tx, track.ID), p, req.Override); err != nil {
+	source := revision.SourceEnvironment(tx, track.ID)
+	if err := checkProven(tx.Before(), source, p, req.Override); err != nil {
 		return nil, false, err
 	}
 
 	ro := delivery.NewRollout(tx, env.OrgID)
+	ro.Paced = hasSourceFailures(tx.Before(), source, p) // a host can go alone only if there are waves
 	begun, err = delivery.Promote(tx, ro, track, p, req.Override, req.Waves)
 	if err != nil || !begun {
 		return ro, begun, err

@@ -296,7 +296,7 @@ func (w World) fillWave(r state.Reader, s status, wave []*model.RolloutHostRow, 
 
 	// Judging a host means planning it, so don't judge many more than the step will start.
 	evidence := s.evidence(r)
-	if evidence.hasDoubts() {
+	if evidence.needsVerdicts() {
 		free = min(free, commitRows)
 	}
 
