@@ -71,13 +71,17 @@ func (t Target) Values(r state.Reader, orgID string) HostValues {
 	return values
 }
 
-// InheritedValues returns the values that a host would have without its own settings. It stores contents, so tx should
-// be a dry run.
-func InheritedValues(tx *state.Tx, view revision.View) (HostValues, error) {
+// InheritedValues returns the values that a host would have without its own settings and the settings of the roles
+// with some IDs. It stores contents, so tx should be a dry run.
+func InheritedValues(tx *state.Tx, view revision.View, omittedRoles []string) (HostValues, error) {
+	isOmitted := func(_ string, row *model.SettingRow) bool {
+		return isOnHost(row.Owner) || slices.Contains(omittedRoles, row.Owner.ID)
+	}
+
 	values := HostValues{}
 	for _, installed := range InstallationsByPosition(view, view.HostID()) {
 		chain := resolve.ListedChain(view, lookup.OwnerOf(installed))
-		maps.DeleteFunc(chain.Listed, func(_ string, row *model.SettingRow) bool { return isOnHost(row.Owner) })
+		maps.DeleteFunc(chain.Listed, isOmitted)
 		m, err := newManifest(tx, view, installed, chain)
 		if err != nil {
 			return nil, err

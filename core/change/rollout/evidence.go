@@ -486,35 +486,6 @@ func (e *evidence) hostBarReason(row *model.RolloutHostRow) string {
 	return untriedReason(cmp.Or(culprits...))
 }
 
-// partForNewHosts is like repeatedPart for the hosts that would enroll after the release. They receive an unreleased
-// setting that only an exception hides from the failed host.
-func (e *evidence) partForNewHosts(f failure) string {
-	unreleased, ok := state.Get[model.UnreleasedRow](e.r, e.s.Key())
-	if !ok || e.witnesses[f.row.HostID] == nil {
-		return ""
-	}
-
-	var to plan.HostValues
-	err := state.DryRun(state.Committed(e.r), "").Try(func(tx *state.Tx) (err error) {
-		to, err = plan.InheritedValues(tx, revision.Next(tx, f.row.HostID, unreleased))
-		return err
-	})
-	if err != nil {
-		return "the values for new hosts are unknown"
-	}
-
-	// Only the settings that the rollout edits would be new for such a host.
-	edited := state.MustRowSet(e.r, e.s.OrgID, unreleased.Before)
-	from := plan.HostValues{}
-	for appID, values := range to {
-		values.Settings = maps.Clone(values.Settings)
-		maps.DeleteFunc(values.Settings, func(_ string, value plan.Value) bool { return edited.Has(value.Source) })
-		from[appID] = values
-	}
-
-	return e.repeatedPart(f, from, to)
-}
-
 // foresee takes a host's turn in a dry run.
 func (s status) foresee(r state.Reader, hostID string) (next prospect, err error) {
 	if s.Action == nil || s.action.reversible || s.Reverts {
