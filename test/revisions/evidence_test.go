@@ -384,12 +384,14 @@ func TestStopNamesWhatNoHostHasPassed(t *testing.T) {
 
 func TestRoleSettingReleasesAFailedValueOnlyIfItCoversNewHosts(t *testing.T) {
 	for selector, want := range map[string]model.RolloutState{
-		"name:s1":     model.RolloutStopped,
-		"env:Staging": model.RolloutSucceeded,
-		webSelector:   model.RolloutSucceeded,
+		"name:s1":       model.RolloutStopped,
+		"label.pin:old": model.RolloutStopped,
+		"env:Staging":   model.RolloutSucceeded,
+		webSelector:     model.RolloutSucceeded,
 	} {
 		t.Run(selector, func(t *testing.T) {
 			s := newShop(t)
+			s.do(request{"PUT", s.s1.path(), object{"labels": model.Labels{"tier": "web", "pin": "old"}}})
 			id := s.do(apply(set(staging, "v", bad)).with("canary=s1"))
 			s.do(apply(createRole("old", selector), set(rolePath("old"), "v", "v1")))
 			s.expectFile("web", "T1 v1 w1", s.s1, s.addHost("Staging", "s2", "web"))

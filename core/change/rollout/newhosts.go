@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/fleet"
@@ -92,5 +93,10 @@ func newcomersLike(view revision.View) []newcomer {
 func variantsOf(host *model.HostRow) []*model.HostRow {
 	renamed := *host
 	renamed.Name += "0" // it still matches a pattern such as web*
-	return []*model.HostRow{&renamed}
+	variants := []*model.HostRow{&renamed}
+	for _, key := range slices.Sorted(maps.Keys(host.Labels)) {
+		variants = append(variants, delivery.Relabeled(host, map[string]*string{key: nil}))
+	}
+
+	return variants
 }
