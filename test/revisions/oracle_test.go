@@ -69,6 +69,7 @@ type trackedRollout struct {
 	isAlone      bool     // no other rollout was open when it started
 	isGated      bool     // Prod has had a window ever since the rollout started
 	failedBefore []string // hosts that had failed in the rollouts that it took over
+	notAwaited   []string // those of them that need not go first
 	isPaused     bool
 	isResumed    bool
 	sawWindow    bool // Prod has been open for changes at some time since the rollout started
@@ -457,6 +458,14 @@ func (o *oracle) observeRollout(t *trackedRollout) {
 
 	o.observeCanary(t)
 
+	// Docs: "Nor does it wait for one that needs a stopped rollout to [restore an application]"
+	isStopped := func(other *trackedRollout) bool { return o.storedRollout(other.id).Halt == model.RolloutStopped }
+	for _, host := range t.failedBefore {
+		if o.awaitsReturn(o.machine(host), t) && slices.ContainsFunc(o.rollouts, isStopped) {
+			t.notAwaited = model.Union(t.notAwaited, []string{host})
+		}
+	}
+
 	// The hosts of a rollout that is released in its first commit need no turn.
 	if status.Counts != t.counts && (!status.Released || len(t.hosts) > 0) {
 		o.observeTurns(t)
@@ -531,7 +540,7 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 	awaitsRecovery := slices.ContainsFunc(t.failedBefore, func(host string) bool {
 		// Docs: "The rollout doesn't wait for a failed host that has moved out of its reach."
 		hasLeft := t.hosts[host] == "" && o.moved[host]
-		return t.hosts[host] != model.RolloutSucceeded && !hasLeft
+		return t.hosts[host] != model.RolloutSucceeded && !hasLeft && !slices.Contains(t.notAwaited, host)
 	})
 
 	// Docs: "A new rollout then delivers both revisions, starting with the hosts that failed."

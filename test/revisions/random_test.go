@@ -94,6 +94,12 @@ func TestRareSequencesKeepTheInvariants(t *testing.T) {
 		"an action reaches a host that already has a failed value":  13339274161888026293,
 		"a health check fails only after a later order":             4477787657270898046,
 		"the stand-in for a canary turns out to have nothing to do": 3772144368525142906,
+		"a turn fails because it has nothing to plan":               11788139220367423408,
+		"only a combination of values is untried":                   9924632690789432608,
+		"a failed reference resolves to another value":              1122856749112420536,
+		"one rollout restores what another one takes away again":    2636325065589940588,
+		"a correction replaces a revert that was never sent":        14065561232014018810,
+		"a failed host waits for a stopped return":                  1130741479639357734,
 	} {
 		if result := s.play(t, generate(seed, sequenceLength(seed)), map[string]int{}); result.failure != "" {
 			t.Errorf("%s: %s\n%s", name, result.failure, strings.Join(result.log, "\n"))

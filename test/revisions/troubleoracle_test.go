@@ -66,8 +66,23 @@ func (o *oracle) isReturning(m *machine, app string, except *trackedRollout) boo
 // Docs: "Until then, `db2` receives no other change, and other rollouts treat it like an offline host."
 func (o *oracle) awaitsReturn(m *machine, except *trackedRollout) bool {
 	return slices.ContainsFunc(appNames(), func(app string) bool {
-		return o.sent[m.name][app] != "" && o.isReturning(m, app, except)
+		return o.sent[m.name][app] != "" && (o.isReturning(m, app, except) || o.returnsWithAll(m, app, except))
 	})
+}
+
+// returnsWithAll is like isReturning for all open rollouts together.
+func (o *oracle) returnsWithAll(m *machine, app string, except *trackedRollout) bool {
+	for includes := range o.views(m) {
+		after := stateOf(o.revisions, func(r *revision) bool {
+			isOpen := r.rollout != nil && !r.rollout.isOver && r.rollout != except
+			return includes(r) || (isOpen && r.reaches(m.env))
+		})
+		if stateOf(o.revisions, includes).hasApp(m, app) || !after.hasApp(m, app) {
+			return false
+		}
+	}
+
+	return true
 }
 
 // checkRemovals checks that a new order doesn't catch up on the released removal of an application that is returning.

@@ -168,7 +168,9 @@ func (o *oracle) isAwaited(id string, hosts []model.RolloutHost, in input) bool 
 }
 
 // awaitsNewHosts reports whether a rollout would release a setting with an input that only a machine's own setting
-// hides. t may be nil.
+// or its label hides. t may be nil.
+//
+// Docs: "Hosts that would enroll later count too, including those that lack one of the failed host's labels."
 func (o *oracle) awaitsNewHosts(t *trackedRollout, m *machine, in input) bool {
 	if t == nil || t.isOver || in.value == "" || !slices.Contains(slices.Collect(maps.Values(t.rows())), in.value) {
 		return false
@@ -176,5 +178,7 @@ func (o *oracle) awaitsNewHosts(t *trackedRollout, m *machine, in input) bool {
 
 	inherited := maps.Clone(o.headOf(t.revisions[len(t.revisions)-1]))
 	maps.DeleteFunc(inherited, func(r row, _ string) bool { return r.kind == settingRow && r.owner == m.name })
-	return inherited.inputs(m)[in]
+	unlabeled := maps.Clone(inherited)
+	delete(unlabeled, row{labelRow, m.name, ""})
+	return inherited.inputs(m)[in] || unlabeled.inputs(m)[in]
 }

@@ -98,7 +98,7 @@ func planRetry(view revision.View, host *model.HostRow, old *model.Change, skipI
 }
 
 // awaitedApplications returns the IDs of the applications with a failed removal that a host only lacks because it has
-// yet to receive a revision, or to lose a canceled one.
+// yet to take a turn, or to lose a canceled revision.
 func awaitedApplications(r state.Reader, host *model.HostRow) (appIDs []string) {
 	if applied, ok := state.Get[model.AppliedRow](revision.Untracked(r), host.ID); !ok || len(applied.Removals) == 0 {
 		return nil
@@ -107,8 +107,9 @@ func awaitedApplications(r state.Reader, host *model.HostRow) (appIDs []string) 
 	latest := revision.Latest(r)
 	view := revision.ViewOf(r, host.ID)
 	assigned := assignedIn(revision.Head(latest, revision.TrackOfHost(latest, host.ID)), view)
+	turns := upcomingTurns(latest, host.OrgID, host.ID)
 	for _, removal := range plan.DueRemovals(view, host.ID) {
-		if slices.Contains(assigned, removal.AppID) {
+		if slices.Contains(assigned, removal.AppID) || len(restoringTurns(latest, host.ID, removal.AppID, turns)) > 0 {
 			appIDs = append(appIDs, removal.AppID)
 		}
 	}

@@ -94,7 +94,7 @@ func awaitsAction(r state.Reader, ro *model.RolloutRow, hostID string) bool {
 func restoringTurns(r state.Reader, hostID, appID string, turns []upcomingTurn) []upcomingTurn {
 	restore := func(some ...upcomingTurn) bool { return slices.Contains(assignedAfter(r, hostID, some), appID) }
 	alone := slicesx.Filter(turns, func(turn upcomingTurn) bool { return restore(turn) })
-	if len(alone) > 0 || len(turns) == 1 || !restore(turns...) {
+	if len(alone) > 0 || len(turns) < 2 || !restore(turns...) {
 		return alone
 	}
 

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // maxLaterChanges bounds the search for a host's repairs. After more changes, only a person continues its rollout.
@@ -97,6 +98,19 @@ func (s status) canaryStandIn(r state.Reader) string {
 	}
 
 	return ""
+}
+
+// heldRecoveries returns the failed hosts that should go first, but are waiting for a stopped rollout to restore an
+// application. That rollout may need this correction, so they go later. The evidence still protects the other hosts.
+func (s status) heldRecoveries(r state.Reader) []*model.RolloutHostRow {
+	return slicesx.Filter(s.recovering(), func(row *model.RolloutHostRow) bool {
+		return row.State == model.RolloutPending && s.isBehindReturn(r, row) && len(s.stoppedHoldersOf(r, row.HostID)) > 0
+	})
+}
+
+func losePrecedence(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
+	row.Failing = ""
+	return state.Put(tx, row)
 }
 
 // stoppedHoldersOf returns the stopped rollouts that a host's unsent changes are waiting for.

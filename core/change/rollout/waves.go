@@ -318,6 +318,10 @@ func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
 		return step{rollout: &ro}
 	}
 
+	if held := s.heldRecoveries(r); len(held) > 0 {
+		return s.forHosts(held, losePrecedence)
+	}
+
 	rows := s.candidates(r, onlyRetries, len(s.rows), nil)
 	if len(rows) > 0 && s.needsCanary(rows[0]) {
 		ro.Waves.Canary = rows[0].HostID
