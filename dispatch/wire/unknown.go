@@ -46,7 +46,6 @@ func (p *Policy) UnmarshalJSON(data []byte) (err error) {
 // serverFields lists the fields of a stored step that only the server reads. Notes is reserved for later versions, so
 // that they can add such fields without making older agents refuse the step.
 type serverFields struct {
-	AppID    ignored `json:"appId,omitzero"`
 	Guard    ignored `json:"guard,omitzero"`
 	Inputs   ignored `json:"inputs,omitzero"`
 	Notes    ignored `json:"notes,omitzero"`

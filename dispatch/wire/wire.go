@@ -133,6 +133,9 @@ type Step struct {
 	Risky     *Risky `json:"risky,omitempty"`
 	Once      bool   `json:"once,omitempty"` // it belongs to a command with once, whichever host runs that
 	Origin    Origin `json:"origin"`
+	AppID     string `json:"appId,omitempty"` // ID of the application, whose name may change
+	// Predecessors, for VerbApply, has the IDs of the applications that give up the resource in the same order.
+	Predecessors []string `json:"predecessors,omitempty"`
 	// Fail, if set, makes the step fail with this message, because its template could not be rendered.
 	Fail string `json:"fail,omitempty"`
 

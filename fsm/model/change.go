@@ -56,6 +56,8 @@ type Task struct {
 	Risky      *Risky          `json:"risky,omitempty"` // with a timeout
 	Origin     Origin          `json:"origin"`
 	AppID      string          `json:"appId,omitempty"` // ID of the application, whose name may change
+	// Predecessors has the IDs of the applications that give up the resource in the same change.
+	Predecessors []string `json:"predecessors,omitempty"`
 	// Fail is the error from planning the task, for example from a template. The task fails with this error.
 	Fail   string `json:"fail,omitempty"`
 	Secret bool   `json:"secret,omitempty"` // Fail, Want or the content depends on secrets

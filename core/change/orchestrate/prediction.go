@@ -136,16 +136,18 @@ func (q *Inquiry) taskToSend(task *model.Task, offset int) model.Task {
 	switch {
 	case task.Fail != "" && !task.Secret:
 	case task.Type == model.TypeFiles:
-		stripped.Want = withoutAttribute(task.Want, "content")
+		stripped.Want = withoutValue(task.Want, "content")
 	case task.Type == model.TypeUsers:
-		stripped.Want = withoutAttribute(task.Want, "password")
+		stripped.Want = withoutValue(task.Want, "password")
 	case task.Secret, q.isUncompared(task):
 	default:
 		stripped.Want = task.Want
 	}
 
-	// The agent takes memberships back when the application that has granted them no longer lists any.
-	if task.Type == model.TypeUsers || task.Type == model.TypeGroups {
+	// The agent reverts memberships and added attributes when the last application stops declaring them.
+	if task.Type == model.TypeUsers || task.Type == model.TypeGroups || task.Type == model.TypeServices {
+		stripped.AppID = task.AppID
+		stripped.Predecessors = task.Predecessors
 		stripped.Origin = task.Origin
 		stripped.Monitor = task.Monitor
 	}
@@ -162,13 +164,17 @@ func (q *Inquiry) taskToSend(task *model.Task, offset int) model.Task {
 	return stripped
 }
 
-func withoutAttribute(want json.RawMessage, name string) json.RawMessage {
+// withoutValue replaces the value of an attribute with null, so that the agent still sees that it is declared.
+func withoutValue(want json.RawMessage, name string) json.RawMessage {
 	var attributes map[string]json.RawMessage
 	if json.Unmarshal(want, &attributes) != nil {
 		return nil
 	}
 
-	delete(attributes, name)
+	if attributes[name] != nil {
+		attributes[name] = json.RawMessage("null")
+	}
+
 	return model.ToJSON(attributes)
 }
 

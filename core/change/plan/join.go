@@ -34,9 +34,32 @@ func (d *Draft) join(parts []part) {
 		firstDescriptions = append(firstDescriptions, cmp.Or(p.FirstDescription, p.Description))
 	}
 
+	d.setPredecessors()
 	d.Description = joinDescriptions(descriptions)
 	if d.Attempt > 0 {
 		d.FirstDescription = joinDescriptions(firstDescriptions)
+	}
+}
+
+// handover is a resource that an application gives up while another one declares it.
+type handover struct {
+	key   resourceKey
+	appID string
+}
+
+// setPredecessors tells the agent about the draft's handovers. They release nothing, so the agent would otherwise
+// assume that both applications declare the resource.
+func (d *Draft) setPredecessors() {
+	appIDs := map[resourceKey][]string{}
+	for _, h := range d.handovers {
+		appIDs[h.key] = append(appIDs[h.key], h.appID)
+	}
+
+	for i := range d.Tasks {
+		task := &d.Tasks[i]
+		if ids := appIDs[sharedKey(task.Type, task.Resource)]; ids != nil && task.KeepsResource() {
+			task.Predecessors = model.Union(ids)
+		}
 	}
 }
 
@@ -80,6 +103,7 @@ func (d *Draft) append(other Draft, keep func(*model.Task) bool) {
 		}
 	}
 
+	d.handovers = append(slices.Clip(d.handovers), other.handovers...)
 	d.Secrets = model.AddOwners(d.Secrets, other.Secrets)
 	d.Warnings = model.Union(d.Warnings, other.Warnings)
 	d.Conflict = cmp.Or(d.Conflict, other.Conflict)

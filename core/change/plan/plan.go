@@ -49,6 +49,7 @@ type Draft struct {
 	Attempt          int
 	FirstDescription string
 
+	handovers     []handover
 	rendersOthers bool // it depends on the values of another application, and not only on what that one declares
 }
 

@@ -251,6 +251,7 @@ func (m *removal) classify(
 		}
 
 		m.shared[i] = true
+		p.draft.handovers = append(p.draft.handovers, handover{sharedKey(ref.Type, ref.Key), p.app.ID})
 
 		// The other application spells it differently, such as nginx and nginx.service, so stop watching this spelling.
 		if m.others[i].Ref().Key != ref.Key {

@@ -168,6 +168,9 @@ func (a agentAPI) Preview(ctx context.Context, hostID string, tasks []model.Task
 			Dropped:  t.Dropped,
 			Monitor:  t.Monitor,
 			Origin:   wire.Origin{Application: t.Origin.Application},
+
+			AppID:        t.AppID,
+			Predecessors: t.Predecessors,
 		}
 	}
 
