@@ -3,9 +3,14 @@ package agent
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/muster-hq/muster/core/change/delivery"
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // installPaths installs an application with the file /f and the directory /d, and returns a function that restarts the
@@ -121,6 +126,82 @@ func TestAddedOwnerIsRevertedUnlessTheAccountIsGone(t *testing.T) {
 		r.w.Must(os.WriteFile(r.root+"/etc/passwd", nil, 0o644))
 		edit("")
 		r.expectPaths("%o %d:%d", "755 7:6", "755 0:0")
+		r.w.Expect("READY IN_SYNC")
+	})
+}
+
+func TestAddedAttributeIsRevertedAfterARename(t *testing.T) {
+	t.Parallel()
+	withEditRig(t, func(r *editRig) {
+		const entry = `{"collection": "hosts", "name": "db", "attributes": {"name": "db", "addresses": ["10.0.0.1"]%s}}`
+		r.describe(fmt.Sprintf(entry, ""))
+		r.perform(operation{kind: "install"})
+		r.describe(fmt.Sprintf(entry, `, "aliases": ["added"]`))
+		r.work()
+
+		r.name = "renamed"
+		r.describe(fmt.Sprintf(entry, ""))
+		r.work()
+		if got := r.shell("tail -1 etc/hosts"); got != "10.0.0.1\tdb\n" {
+			r.w.T.Errorf("/etc/hosts has %q after\n%s", got, &r.log)
+		}
+	})
+}
+
+// A site renames an application by replacing it with a new one.
+func TestAddedModeIsRevertedAfterItsApplicationIsReplaced(t *testing.T) {
+	t.Parallel()
+	withEditRig(t, func(r *editRig) {
+		edit := r.installPaths("one", "")
+		edit(`"mode": "777"`)
+		r.w.App(`{"format": 2, "name": "two", "parameters": [{"key": "mode", "value": "777"}],
+			"files": [{"name": "f", "path": "/f", "content": "x", "mode": "${mode}"}],
+			"directories": [{"name": "d", "path": "/d"}]}`)
+		r.w.Do(func(tx *state.Tx) error {
+			r.w.Must(r.w.Install(r.w.HostID, "two")(tx))
+			return orchestrate.UninstallApplication(tx, r.w.Org, r.w.HostID, "one", delivery.Trigger{})
+		})
+		r.work()
+		r.expectModes("777", "755")
+		r.set("mode", `""`)
+		r.expectModes("644", "755")
+	})
+}
+
+// shell runs a script in the machine's root directory, and returns its output.
+func (r *editRig) shell(script string) string {
+	cmd := exec.Command("sh", "-ec", script)
+	cmd.Dir = r.root
+	output, err := cmd.CombinedOutput()
+	if err != nil {
+		r.w.T.Fatalf("%v: %s after\n%s", err, output, &r.log)
+	}
+
+	return string(output)
+}
+
+func TestAddedAttributesOfLinksArchivesAndCheckoutsAreReverted(t *testing.T) {
+	t.Parallel()
+	if os.Geteuid() != 0 {
+		t.Skip("only root can change owners")
+	}
+
+	withEditRig(t, func(r *editRig) {
+		edit := func(owner, revision, want string) {
+			r.describe(fmt.Sprintf(`{"collection": "links", "name": "l", "attributes": {"path": "/l", "target": "x"%s}},
+				{"collection": "archives", "name": "a", "attributes": {"path": "/a", "source": "/var/shop-1.tar"%[1]s}},
+				{"collection": "git", "name": "g", "attributes": {"path": "/g", "url": %q%s}}`, owner, r.repository, revision))
+			r.work()
+			if got := r.shell("echo $(stat -c %u:%g l a a/run; git -C g branch --show-current)"); got != want+"\n" {
+				r.w.T.Fatalf("got %q, want %q after\n%s", got, want, &r.log)
+			}
+		}
+
+		r.shell("cd " + r.makeRepository() + "; git branch -M main; git branch other")
+		r.perform(operation{kind: "install"})
+		edit("", "", "0:0 0:0 0:0 main")
+		edit(`, "owner": "7", "group": "8"`, `, "revision": "other"`, "7:8 7:8 7:8 other")
+		edit("", "", "0:0 0:0 0:0 main")
 		r.w.Expect("READY IN_SYNC")
 	})
 }

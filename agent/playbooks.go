@@ -125,6 +125,11 @@ func (ex *execution) addApplyOutput(ctx context.Context, s step, summary string,
 		lines = slices.Insert(lines, 0, summary)
 	}
 
+	setOutput(s, append(lines, ex.owned.Warnings(s.num)...), r)
+}
+
+// setOutput makes lines the output of a step, with its secrets masked. It does nothing without lines.
+func setOutput(s step, lines []string, r *wire.StepResult) {
 	if len(lines) > 0 {
 		_, secrets := resourcetype.CutSecrets(s.Want)
 		r.Output = asJSON(resource.Output{Stdout: secrets.MaskText(strings.Join(lines, "\n"))}, r)
@@ -140,6 +145,10 @@ func (a *Agent) addPathWarnings(ctx context.Context, steps []wire.Step, predicti
 		}
 
 		warnings := a.pathWarnings(ctx, expectation{Type: s.Type, Resource: s.Resource, Want: s.Want})
+		if predictions[i].Warning != "" {
+			warnings = append(warnings, predictions[i].Warning)
+		}
+
 		predictions[i].Warning = strings.Join(warnings, "; ")
 	}
 }

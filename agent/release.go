@@ -210,6 +210,7 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 		}
 
 		predictions[num] = p.record(s, prediction, err)
+		predictions[num].Warning = strings.Join(p.change.Warnings(num), "; ")
 	}
 
 	a.addPathWarnings(ctx, steps, predictions)

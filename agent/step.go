@@ -59,6 +59,7 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 		var hasWork bool
 		note, hasWork = ex.prepareApply(ctx, call, s, needsRestart, r)
 		if !hasWork {
+			setOutput(s, ex.owned.Warnings(s.num), r)
 			return nil
 		}
 

@@ -285,7 +285,7 @@ func (ex *execution) listServices(ctx context.Context, v *verdict) health.Servic
 			continue
 		}
 
-		for unit, service := range ex.a.declaredBy(ctx, s.Type, s.Resource, s.Want) {
+		for unit, service := range ex.a.declaredBy(ctx, s.Type, s.Resource, ex.appliedWant(ctx, s)) {
 			declared[unit] = ex.expectationAfter(s, unit, declared[unit], service)
 			v.steps[unit] = s.num
 
@@ -302,6 +302,17 @@ func (ex *execution) listServices(ctx context.Context, v *verdict) health.Servic
 	}
 
 	return declared
+}
+
+// appliedWant returns a step's attributes. For a service it includes the reverted ones, which may have stopped it.
+func (ex *execution) appliedWant(ctx context.Context, s step) json.RawMessage {
+	if s.Type == servicesType && s.Verb == wire.VerbApply && ex.owned != nil {
+		if want, err := ex.owned.Want(ctx, s.num); err == nil {
+			return want
+		}
+	}
+
+	return s.Want
 }
 
 // hasStarted reports whether a step has started, restarted or reloaded its unit.

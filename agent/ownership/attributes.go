@@ -3,12 +3,12 @@ package ownership
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // declaration is recorded while applications declare an attribute that a resource.AttributeReverter can take back.
@@ -16,6 +16,7 @@ type declaration struct {
 	// Before is the resource just before an edit added the attribute. It is nil if the resource has always had it.
 	Before       resource.State `json:"before,omitempty"`
 	Applications []string       `json:"applications,omitempty"` // that declare it
+	Digests      []string       `json:"digests,omitempty"`      // of the strings that they have declared since Before
 }
 
 // setDeclaration stores an attribute's declaration, or forgets it if it has no applications.
@@ -41,7 +42,8 @@ func declaredValues(want json.RawMessage) resource.State {
 // newAttributes returns the revertible attributes of a step that r doesn't have for the step's application.
 func (c *Change) newAttributes(r record, s *wire.Step) []string {
 	reverter, ok := c.types.Get(s.Type).(resource.AttributeReverter)
-	if !ok || !c.manages(s) {
+	isAction := s.Watch != nil // for example, a person stops a service
+	if !ok || !c.manages(s) || isAction {
 		return nil
 	}
 
@@ -61,12 +63,33 @@ func (c *Change) addDeclarations(r *record, s *wire.Step, before resource.State)
 
 		d.Applications = append(slices.Clip(d.Applications), s.Origin.Application)
 		r.setDeclaration(name, d)
+		r.noteApplication(s)
+	}
+}
+
+// recordDigests notes the strings that a step declares for added attributes. The latest one is not enough, because a
+// step may fail, or keep an earlier password.
+func (c *Change) recordDigests(step int) {
+	r, _ := c.ledger.get(c.key(step))
+	for name, d := range r.Attributes {
+		if d.Before == nil {
+			continue
+		}
+
+		value, ok := declaredValues(c.steps[step].Want)[name].(string)
+		if digest := wire.Digest([]byte(value)); ok && !slices.Contains(d.Digests, digest) {
+			d.Digests = append(slices.Clip(d.Digests), digest)
+			r.setDeclaration(name, d)
+			c.ledger.put(r)
+		}
 	}
 }
 
 // RecordAttributes records the values that a step's new attributes replace. Call it just before the step. After an
 // error, the step must not run.
 func (c *Change) RecordAttributes(ctx context.Context, step int) (err error) {
+	defer c.recordDigests(step)
+
 	s := c.steps[step]
 	r, known := c.ledger.get(c.key(step))
 	reverter, ok := c.types.Get(s.Type).(resource.AttributeReverter)
@@ -116,7 +139,7 @@ func (c *Change) Want(ctx context.Context, step int) (json.RawMessage, error) {
 // revertedValues returns the attributes that a step applies in place of the added ones that the change drops.
 func (c *Change) revertedValues(ctx context.Context, step int) (resource.State, error) {
 	s := c.steps[step]
-	r, _ := c.ledger.get(c.key(step))
+	r, _ := c.renamedRecord(step)
 	reverter, ok := c.types.Get(s.Type).(resource.AttributeReverter)
 	if !ok {
 		return nil, nil
@@ -139,25 +162,52 @@ func (c *Change) revertedValues(ctx context.Context, step int) (resource.State, 
 	maps.Copy(after, declaredValues(s.Want))
 
 	reverted := resource.State{}
+	c.warnings[step] = nil
 	for _, name := range dropped {
-		values := reverter.RevertAttribute(ctx, name, r.Attributes[name].Before, after)
-		maps.DeleteFunc(values, func(name string, _ any) bool { return c.willDeclare(r, name) })
+		d := r.Attributes[name]
+		values := reverter.RevertAttribute(ctx, resource.DroppedAttribute{
+			Name:        name,
+			Before:      d.Before,
+			After:       after,
+			WasDeclared: func(value string) bool { return slices.Contains(d.Digests, wire.Digest([]byte(value))) },
+		})
+		maps.DeleteFunc(values, func(name string, _ any) bool {
+			return slices.Contains(reverter.RevertibleAttributes(), name) && c.willDeclare(r, name)
+		})
 
 		// An owner that no longer exists would fail this step and every later one.
-		if len(values) > 0 && c.accepts(ctx, r.key, values) {
+		if len(values) > 0 && c.accepts(ctx, s, values) {
 			maps.Copy(reverted, values)
 			maps.Copy(after, values)
+		} else if !isSameValue(current[name], d.Before[name]) {
+			c.warnings[step] = append(c.warnings[step], name+" is no longer declared, but keeps its current value")
 		}
 	}
 
 	return reverted, ctx.Err()
 }
 
-// accepts reports whether attributes are valid for a resource on this machine.
-func (c *Change) accepts(ctx context.Context, k key, values resource.State) bool {
-	want, err := json.Marshal(values)
+// Warnings describes the added attributes that a step drops without reverting them. Call it after Want.
+func (c *Change) Warnings(step int) []string { return c.warnings[step] }
+
+// isSameValue reports whether two values are known and equal. It compares JSON, because storing changes their types.
+func isSameValue(a, b any) bool {
+	first, _ := json.Marshal(a) // states are JSON
+	second, _ := json.Marshal(b)
+	return a != nil && string(first) == string(second)
+}
+
+// accepts reports whether attributes are valid for a step's resource on this machine.
+func (c *Change) accepts(ctx context.Context, s *wire.Step, values resource.State) bool {
+	attributes := resource.State{}
+	if resourcetype.Has(s.Type) { // these types have required attributes
+		maps.Copy(attributes, declaredValues(s.Want))
+	}
+
+	maps.Copy(attributes, values)
+	want, err := json.Marshal(attributes)
 	if err == nil {
-		_, err = c.types.Get(k.Type).Check(ctx, k.ID, want)
+		_, err = resource.Check(ctx, c.types.Get(s.Type), s.Resource, want)
 	}
 
 	return err == nil
@@ -170,10 +220,12 @@ func (c *Change) willDeclare(r record, name string) bool {
 		switch {
 		case declaredValues(s.Want)[name] != nil:
 			return true
+		case c.order == "" && string(attributesOf(s.Want)[name]) == "null": // a dry run withholds passwords
+			return true
 		case c.manages(s):
 			remaining = withoutName(remaining, s.Origin.Application)
-		case c.order == "" && len(remaining) > 0:
-			// A dry run doesn't name the application of a file or directory, so assume one that has declared it.
+		case c.order == "" && s.Origin.Application == "" && len(remaining) > 0:
+			// A dry run names only the applications of accounts and services, so assume one that has declared it.
 			remaining = remaining[1:]
 		}
 	}
@@ -212,7 +264,8 @@ func (c *Change) isUnapplied(ctx context.Context, r record, name string) bool {
 		return false
 	}
 
-	// Compare the text, because a stored number has another type.
 	current, err := reverter.ReadAttributes(ctx, r.ID, nil)
-	return err == nil && fmt.Sprint(current[name]) == fmt.Sprint(r.Attributes[name].Before[name])
+	before := r.Attributes[name].Before
+	isStillMissing := current == nil && before == nil
+	return err == nil && (isStillMissing || isSameValue(current[name], before[name]))
 }

@@ -59,6 +59,8 @@ type record struct {
 
 	Memberships memberships            `json:"memberships,omitzero"`
 	Attributes  map[string]declaration `json:"attributes,omitempty"`
+	// ApplicationNames has the names under which Memberships and Attributes list applications, by ID.
+	ApplicationNames map[string]string `json:"applicationNames,omitempty"`
 }
 
 // Ledger stores the original states of resources in a directory: one record per resource, and copies of original file

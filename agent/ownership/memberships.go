@@ -68,6 +68,7 @@ func (c *Change) RecordMemberships(ctx context.Context, step int) (err error) {
 	}
 
 	r.Memberships.Applications = append(slices.Clip(applications), s.Origin.Application)
+	r.noteApplication(s)
 	c.ledger.put(r)
 	return nil
 }
@@ -77,7 +78,7 @@ func (c *Change) RecordMemberships(ctx context.Context, step int) (err error) {
 // missing leaves the memberships as they are.
 func (c *Change) wantWithMemberships(ctx context.Context, step int) (json.RawMessage, error) {
 	s := c.steps[step]
-	r, _ := c.ledger.get(c.key(step))
+	r, _ := c.renamedRecord(step)
 	if !c.dropsMemberships(r) || c.Wanted(s.Type, s.Resource, "ensure") == resource.Absent {
 		return s.Want, nil
 	}

@@ -41,6 +41,8 @@ type Change struct {
 	taken    map[string]bool     // paths; nil until it is needed
 	inUse    map[key]bool
 	once     map[string]func() (any, error)
+
+	warnings map[int][]string // by step
 }
 
 // Watched returns the desired state of a resource that an application manages, or nil.
@@ -62,6 +64,7 @@ func (l *Ledger) Change(types resource.Set, watched Watched, order string, steps
 		effects:  map[key]resource.Effect{},
 		inUse:    map[key]bool{},
 		unwanted: map[string][]string{},
+		warnings: map[int][]string{},
 		once:     map[string]func() (any, error){},
 	}
 
@@ -102,6 +105,11 @@ func (c *Change) observe(ctx context.Context, k key, want json.RawMessage) (reso
 func (c *Change) Begin(ctx context.Context, journaled int) {
 	c.journaled = journaled
 	for i, s := range c.steps {
+		// This can't wait for the step: the order may fail earlier, and its retry names no predecessors.
+		if r, isRenamed := c.renamedRecord(i); isRenamed {
+			c.ledger.put(r)
+		}
+
 		if !c.manages(s) {
 			continue
 		}

@@ -29,6 +29,8 @@ func TestRemovedAccessIsGoneAndHardeningApplies(t *testing.T) {
 	r.behavior("UserWithDataIsLockedAndCanReturn", locksRetainedUser)
 	r.behavior("DroppedListTakesBackOnlyItsOwnGrants", takesBackGrants)
 	r.behavior("AddedAttributesAreReverted", revertsAddedAttributes)
+	r.behavior("AddedPasswordIsRevertedUnlessItWasChanged", revertsAddedPassword)
+	r.behavior("AddedIDsHoldAndServiceStateAreReverted", revertsAddedIDsAndStates)
 	r.behavior("DroppedUserReturnsWithWhatNobodyDeclared", returnsWithUndeclaredState)
 	r.behavior("RemovedUserLeavesNothingToInherit", leavesNothingToInherit)
 	r.behavior("AccountsPermissionsAndFactsOfAHardeningRole", hardens)
@@ -154,6 +156,78 @@ func revertsAddedAttributes(r *rig) {
 	edit("accountLocked: true", "")
 	edit("", "")
 	r.expect(state, before)
+}
+
+func revertsAddedPassword(r *rig) {
+	const (
+		hash  = "getent shadow sam | cut -d: -f2"
+		added = `password: "` + secretHash + `"`
+		own   = "$6$own$earlier"
+	)
+	var output string
+	edit := func(versions ...string) {
+		for _, attributes := range versions {
+			file := r.local("sam.yaml", "users: [{name: sam, "+attributes+"}]")
+			output += r.muster("app", "edit", "-f", file, "--dry-run") + r.muster("app", "edit", "-f", file)
+		}
+	}
+
+	r.install(`{"format": 2, "name": "sam", "users": [{"name": "sam"}]}`)
+	edit("keepPassword: true, "+added, "keepPassword: true, password: unused", "keepPassword: true")
+	r.expect(hash, "!")
+
+	r.sh("usermod -p '" + own + "' sam")
+	edit(added, "password: rotated, accountLocked: true", "")
+	r.expect(hash, own)
+	edit("accountLocked: true", "accountLocked: true, "+added, "")
+	r.expect(hash, own)
+
+	edit(added)
+	r.expect("grep -rlF '"+own+"' /var/lib/muster* /var/log | xargs stat -c '%U %a' | sort -u", "root 600")
+	r.sh("passwd -l sam")
+	edit("")
+	r.expect(hash, "!"+own)
+
+	edit(added)
+	r.sh("usermod -p '$6$own$later' sam")
+	edit("")
+	r.expect(hash, "$6$own$later")
+	r.contains(output, "password is no longer declared, but keeps its current value")
+	if strings.Contains(output, "$6$own") {
+		r.t.Errorf("the output has a hash:\n%s", output)
+	}
+}
+
+func revertsAddedIDsAndStates(r *rig) {
+	const (
+		state = `getent passwd una; getent group crew; stat -c %u ~una; apt-mark showhold
+			systemctl show -p ActiveState -p UnitFileState cron`
+		doc = `{users: [{name: una, %s}], groups: [{name: crew, %s}], packages: [{name: cron, %s}],
+  services: [{name: cron, enabled: %s}]}`
+	)
+	original := fmt.Sprintf(doc, "", "", "", "null")
+	addAndRevert := func(attributes ...any) {
+		before := r.sh(state)
+		r.muster("app", "edit", "-f", r.local("una.yaml", fmt.Sprintf(doc, attributes...)))
+		r.muster("app", "edit", "-f", r.local("una.yaml", original))
+		r.expect(state, before)
+	}
+
+	r.muster("app", "create", "-f", r.local("una.yaml", original))
+	r.muster("app", "install", "una", host)
+	r.sh("systemctl disable --now cron")
+	addAndRevert("uid: 4321, fullName: Una", "gid: 4322", "hold: true", "true")
+	r.sh("systemctl enable --now cron")
+	addAndRevert("", "", "", "false")
+
+	// A service that waits for its socket looks disabled and stopped.
+	r.sh("systemctl disable --now ssh; systemctl enable --now ssh.socket")
+	r.install(`{"format": 2, "name": "sshd", "services": [{"name": "ssh"}]}`)
+	r.muster("app", "edit", "-f", r.local("sshd.yaml", "services: [{name: ssh, enabled: true}]"))
+	r.contains(r.muster("app", "edit", "--dry-run", "-f", r.local("sshd.yaml", "services: [{name: ssh, enabled: null}]")),
+		"enabled is no longer declared, but keeps its current value")
+	r.muster("app", "uninstall", "sshd", host)
+	r.sh("systemctl disable --now ssh.socket; systemctl enable --now ssh")
 }
 
 func returnsWithUndeclaredState(r *rig) {

@@ -23,7 +23,7 @@ func New(e *textfile.Editor) []resource.Type {
 		textfile.New(e, lines{e}, textfile.Options{Name: "lines", Access: true}),
 		textfile.New(e, blocks{e}, textfile.Options{Name: "blocks", Access: true}),
 		textfile.New(e, ini{e}, textfile.Options{Name: "ini", Access: true}),
-		textfile.New(e, hosts{e}, textfile.Options{Name: "hosts"}),
+		hostsType{textfile.New(e, hosts{e}, textfile.Options{Name: "hosts"})},
 		keyType{textfile.New(e, keys, textfile.Options{Name: "sshkeys", Triggers: keys.triggers}), keys},
 	}
 }

@@ -21,6 +21,6 @@ func (c *Type) ReadAttributes(_ context.Context, id string, _ map[string]resourc
 }
 
 // RevertAttribute implements resource.AttributeReverter.
-func (c *Type) RevertAttribute(ctx context.Context, name string, before, after resource.State) resource.State {
-	return posix.RevertAttribute(ctx, c.sys, name, before, after)
+func (c *Type) RevertAttribute(ctx context.Context, a resource.DroppedAttribute) resource.State {
+	return posix.RevertAttribute(ctx, c.sys, a.Name, a.Before, a.After)
 }

@@ -110,6 +110,7 @@ func (c *Type) compare(ctx context.Context, id string, w Want) (resource.Diff, e
 
 	if w.GID != nil && *w.GID != g.GID {
 		d.Add("gid", *w.GID, g.GID)
+		d.Summary = fmt.Sprintf("existing files keep the gid %d", g.GID)
 	}
 
 	if w.Members == nil {

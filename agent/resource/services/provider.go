@@ -34,6 +34,7 @@ type status struct {
 	present, failed      bool
 	startsWithoutPackage bool // it stays enabled when its package is removed
 	oneshot              bool // it does its work and ends
+	triggered            bool // an active socket, timer or path starts it
 	details              resource.State
 }
 

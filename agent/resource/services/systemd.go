@@ -43,6 +43,7 @@ func (s systemd) read(ctx context.Context, id string) (status, error) {
 		present:              u.exists() || !u.stopped(),
 		failed:               u.active == "failed",
 		startsWithoutPackage: u.file == "enabled",
+		triggered:            u.triggered,
 		oneshot:              u.oneshot,
 		details:              resource.State{"state": u.active + "/" + u.sub, "unitFileState": u.file},
 	}, err

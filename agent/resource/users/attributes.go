@@ -3,18 +3,18 @@ package users
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strconv"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// RevertibleAttributes implements resource.AttributeReverter. An earlier password may have leaked, and an earlier ID
-// would separate the user from their files.
+// RevertibleAttributes implements resource.AttributeReverter. The password is last, because it depends on the lock.
 func (c *Type) RevertibleAttributes() []string {
 	return []string{
-		"home", "shell", "loginGroup", "expires", "accountLocked",
-		"passwordMinDays", "passwordMaxDays", "passwordWarnDays", "passwordInactiveDays",
+		"uid", "fullName", "home", "shell", "loginGroup", "expires", "accountLocked",
+		"passwordMinDays", "passwordMaxDays", "passwordWarnDays", "passwordInactiveDays", "password",
 	}
 }
 
@@ -28,6 +28,9 @@ func (c *Type) ReadAttributes(
 	}
 
 	values := resource.State{
+		"uid":            a.UID,
+		"fullName":       a.Gecos,
+		"password":       a.Hash,
 		"home":           a.Home,
 		"hasHome":        a.HasHome,
 		"shell":          cmp.Or(a.Shell, "/bin/sh"), // the default in passwd(5)
@@ -35,6 +38,9 @@ func (c *Type) ReadAttributes(
 		"expires":        resourcetype.ExpiryDate(a.Expiry),
 		"accountLocked":  a.Expiry == expired,
 		"passwordLocked": hasPassword(a.Hash) && isPasswordLocked(a.Hash),
+
+		// The password is locked only because the account is.
+		"followsLock": a.Expiry == expired && earlier["accountLocked"]["passwordLocked"] != true,
 	}
 
 	for _, field := range agingFields(resourcetype.User{}, &a.Shadow) {
@@ -53,15 +59,20 @@ func (c *Type) ReadAttributes(
 }
 
 // RevertAttribute implements resource.AttributeReverter.
-func (c *Type) RevertAttribute(_ context.Context, name string, before, after resource.State) resource.State {
-	gid, hasGID := after["gid"].(float64)
+func (c *Type) RevertAttribute(_ context.Context, a resource.DroppedAttribute) resource.State {
+	name := a.Name
+	before := a.Before
+	gid, hasGID := a.After["gid"].(float64)
 	switch {
+	case name == "password":
+		return revertPassword(a)
 	case name == "loginGroup" && hasGID && gid >= 0: // it would override the declared gid
 		return nil
-	case name == "home" && before["hasHome"] == false: // don't move the files to a place such as /nonexistent
+	case name == "home" && before["hasHome"] == false && a.After["createHome"] == nil:
+		// Don't move the files to a place such as /nonexistent.
 		return resource.State{"home": before["home"], "createHome": false}
 	case name != "expires" && name != "accountLocked":
-		return resource.State{name: before[name]}
+		return a.Earlier()
 	case before["accountLocked"] == true:
 		return resource.State{"accountLocked": true, "expires": resourcetype.NeverExpires}
 	case name == "expires" || before["passwordLocked"] == true: // an expiry ends a lock without unlocking the password
@@ -69,4 +80,33 @@ func (c *Type) RevertAttribute(_ context.Context, name string, before, after res
 	}
 
 	return resource.State{"accountLocked": false, "expires": before["expires"]}
+}
+
+// revertPassword returns the attributes that restore the earlier password, or nil if someone has set another one since.
+func revertPassword(a resource.DroppedAttribute) resource.State {
+	current, _ := a.After["password"].(string)
+	if !slices.ContainsFunc([]string{current, lockedHash(current), unlockedHash(current)}, a.WasDeclared) {
+		return nil
+	}
+
+	// An empty or obsolete hash can't be applied, but the added password must still stop working.
+	hash, _ := a.Before["password"].(string)
+	if !hashForm.MatchString(hash) {
+		hash = "!"
+	}
+
+	// A lock is a prefix of the hash, and may have started or ended in the meantime.
+	endsLock := func(s resource.State) bool { return s["followsLock"] == true && a.After["accountLocked"] == false }
+	switch {
+	case isPasswordLocked(current) && !a.WasDeclared(current) && !endsLock(a.After):
+		hash = lockedHash(hash)
+	case endsLock(a.Before):
+		hash = unlockedHash(hash)
+	}
+
+	if a.After["keepPassword"] == true {
+		return resource.State{"password": hash, "keepPassword": false}
+	}
+
+	return resource.State{"password": hash}
 }

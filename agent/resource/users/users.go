@@ -68,6 +68,9 @@ type plan struct {
 	resourcetype.User
 	gid    int      // the number of the primary group, or -1 if none is declared
 	groups []string // sorted; empty also if Groups is nil
+
+	// hasFullName is also set for an empty name. The server omits those, so only a revert asks for one.
+	hasFullName bool
 }
 
 // plan parses the attributes and looks up the user's groups, which may be given as names or numbers. The supplementary
@@ -83,7 +86,10 @@ func (c *Type) plan(ctx context.Context, id string, raw json.RawMessage) (plan, 
 		return plan{}, err
 	}
 
-	p := plan{User: w, gid: -1}
+	var declared struct{ FullName *string }
+	_ = json.Unmarshal(raw, &declared) // parse has validated it
+
+	p := plan{User: w, gid: -1, hasFullName: declared.FullName != nil}
 	if w.Ensure == resource.Absent {
 		return p, nil
 	}
@@ -275,6 +281,7 @@ func (c *Type) addShadowGroups(groups []string, id string, wanted []string) ([]s
 func compareAttributes(p plan, o observed) (d resource.Diff) {
 	if p.UID != nil && *p.UID != o.user.UID {
 		d.Add("uid", *p.UID, o.user.UID)
+		d.Summary = fmt.Sprintf("files outside the home directory keep the uid %d", o.user.UID)
 	}
 
 	if p.gid >= 0 && p.gid != o.user.GID {
@@ -292,11 +299,14 @@ func compareAttributes(p plan, o observed) (d resource.Diff) {
 	for _, a := range []struct{ name, want, have string }{
 		{"dir", p.Home, o.user.Home},
 		{"shell", p.Shell, o.user.Shell},
-		{"gecos", p.FullName, o.user.Gecos},
 	} {
 		if a.want != "" && a.want != a.have {
 			d.Add(a.name, a.want, a.have)
 		}
+	}
+
+	if p.hasFullName && p.FullName != o.user.Gecos {
+		d.Add("gecos", p.FullName, o.user.Gecos)
 	}
 
 	return d
