@@ -205,3 +205,30 @@ func TestAddedAttributesOfLinksArchivesAndCheckoutsAreReverted(t *testing.T) {
 		r.w.Expect("READY IN_SYNC")
 	})
 }
+
+func TestAddedAttributesOfPermissionsAreRevertedForEachPath(t *testing.T) {
+	t.Parallel()
+	if os.Geteuid() != 0 {
+		t.Skip("only root can change owners")
+	}
+
+	withEditRig(t, func(r *editRig) {
+		edit := func(added, want string) {
+			r.describe(`{"collection": "permissions", "name": "p", "attributes": {"path": "/p", "group": "8"` + added + `}}`)
+			r.work()
+			if got := r.shell("echo $(stat -c %u:%g:%a p p/key p/run)"); got != want+"\n" {
+				r.w.T.Fatalf("got %q, want %q after\n%s", got, want, &r.log)
+			}
+		}
+
+		const before = "0:8:750 0:0:600 0:0:755"
+		r.shell("mkdir -m 750 p; touch p/key p/run; chmod 600 p/key; chmod 755 p/run")
+		r.perform(operation{kind: "install"})
+		edit("", before)
+		edit(`, "mode": "755"`, "0:8:755 0:0:600 0:0:755")
+		edit("", before)
+		edit(`, "mode": "755", "owner": "7", "recursive": true`, "7:8:755 7:8:755 7:8:755")
+		edit("", before)
+		r.w.Expect("READY IN_SYNC")
+	})
+}

@@ -169,6 +169,7 @@ func (c *Change) revertedValues(ctx context.Context, step int) (resource.State, 
 			Name:        name,
 			Before:      d.Before,
 			After:       after,
+			History:     r.History,
 			WasDeclared: func(value string) bool { return slices.Contains(d.Digests, wire.Digest([]byte(value))) },
 		})
 		maps.DeleteFunc(values, func(name string, _ any) bool {

@@ -17,9 +17,10 @@ type AttributeReverter interface {
 
 // DroppedAttribute is an attribute that an edit has added, and that no application declares any more.
 type DroppedAttribute struct {
-	Name   string
-	Before State // what ReadAttributes returned before the attribute was added
-	After  State // the values that the resource is otherwise going to have
+	Name    string
+	Before  State   // what ReadAttributes returned before the attribute was added
+	After   State   // the values that the resource is otherwise going to have
+	History History // of the whole resource
 	// WasDeclared reports whether an application has declared a value since the attribute was added.
 	WasDeclared func(value string) bool
 }

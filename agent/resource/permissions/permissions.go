@@ -69,6 +69,11 @@ func (c *Type) Read(ctx context.Context, id string) (resource.State, error) {
 // plan returns all matches of a resource with the attributes that they should have. The owner and group only have to
 // exist if something matches.
 func (c *Type) plan(ctx context.Context, id string, want json.RawMessage) ([]change, error) {
+	want, dropped, err := cutRevert(want)
+	if err != nil {
+		return nil, err
+	}
+
 	var w resourcetype.Permissions
 	if err := resourcetype.Decode(id, want, &w); err != nil {
 		return nil, err
@@ -80,8 +85,9 @@ func (c *Type) plan(ctx context.Context, id string, want json.RawMessage) ([]cha
 	}
 
 	c.watched.Set(id, found.watched)
-	if len(found.matches) == 0 {
-		return nil, nil
+	changes, former, err := c.planRevert(dropped, found.matches)
+	if err != nil || len(changes) == 0 {
+		return former, err
 	}
 
 	declared, err := posix.Resolve(ctx, c.sys, w.Owner, w.Group, "")
@@ -89,12 +95,11 @@ func (c *Type) plan(ctx context.Context, id string, want json.RawMessage) ([]cha
 		return nil, err
 	}
 
-	changes := make([]change, len(found.matches))
-	for i, m := range found.matches {
-		changes[i] = change{m, targetOf(posix.AttrOf(c.sys, m.Info), m.Type.IsDir(), declared, w.Mode)}
+	for i, ch := range changes {
+		changes[i].target = targetOf(ch.target, ch.Type.IsDir(), declared, w.Mode)
 	}
 
-	return changes, nil
+	return append(changes, former...), nil
 }
 
 // targetOf returns the attributes attr with the declared owner, group and mode.

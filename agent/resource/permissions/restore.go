@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
@@ -77,18 +78,9 @@ func (c *Type) Restore(_ context.Context, _ string, r resource.Release) (resourc
 		return resource.Plan{}, err
 	}
 
-	var all []change
-	for _, old := range originals {
-		info, err := c.sys.Lstat(string(old.Path))
-		if isMissing(err) || errors.Is(err, sys.ErrUnsafePath) {
-			continue
-		} else if err != nil {
-			return resource.Plan{}, err
-		}
-
-		if (old.IsDir && info.Type.IsDir()) || (!old.IsDir && info.Type.IsRegular()) {
-			all = append(all, change{match{string(old.Path), info}, restored(r, old, posix.AttrOf(c.sys, info))})
-		}
+	all, err := c.restorations(r.Stated, originals)
+	if err != nil {
+		return resource.Plan{}, err
 	}
 
 	changes := c.differing(all)
@@ -103,18 +95,37 @@ func (c *Type) Restore(_ context.Context, _ string, r resource.Release) (resourc
 	}, nil
 }
 
-// restored returns the attributes current with the values of old for the ones that applications have declared.
-func restored(r resource.Release, old original, current sys.Attr) sys.Attr {
+// restorations returns the changes that restore the named attributes of the originals that still exist.
+func (c *Type) restorations(names []string, originals []original) ([]change, error) {
+	var all []change
+	for _, old := range originals {
+		info, err := c.sys.Lstat(string(old.Path))
+		if isMissing(err) || errors.Is(err, sys.ErrUnsafePath) {
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+
+		if (old.IsDir && info.Type.IsDir()) || (!old.IsDir && info.Type.IsRegular()) {
+			all = append(all, change{match{string(old.Path), info}, restored(names, old, posix.AttrOf(c.sys, info))})
+		}
+	}
+
+	return all, nil
+}
+
+// restored returns the attributes current with the values of old for the named ones.
+func restored(names []string, old original, current sys.Attr) sys.Attr {
 	target := current
-	if r.Declares("owner") {
+	if slices.Contains(names, "owner") {
 		target.UID = old.UID
 	}
 
-	if r.Declares("group") {
+	if slices.Contains(names, "group") {
 		target.GID = old.GID
 	}
 
-	if r.Declares("mode") {
+	if slices.Contains(names, "mode") {
 		target.Perm = old.Perm
 	}
 
