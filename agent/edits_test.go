@@ -26,6 +26,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/files"
 	"github.com/muster-hq/muster/agent/resource/git"
 	"github.com/muster-hq/muster/agent/resource/links"
+	"github.com/muster-hq/muster/agent/resource/permissions"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/core/change/delivery"
@@ -93,7 +94,8 @@ func withEditRig(t *testing.T, test func(r *editRig)) {
 			Contents: ReadContent(r.state),
 			Validate: editor.Validate,
 		}),
-			directories.New(m, directories.Options{}), links.New(m), archives.New(m, r.state), git.New(m), commands.New(m))
+			directories.New(m, directories.Options{}), links.New(m), archives.New(m, r.state), git.New(m), commands.New(m),
+			permissions.New(m))
 		r.start()
 		defer func() { _ = r.agent.Close() }()
 

@@ -457,14 +457,7 @@ func (o *oracle) observeRollout(t *trackedRollout) {
 	}
 
 	o.observeCanary(t)
-
-	// Docs: "Nor does it wait for one that needs a stopped rollout to [restore an application]"
-	isStopped := func(other *trackedRollout) bool { return o.storedRollout(other.id).Halt == model.RolloutStopped }
-	for _, host := range t.failedBefore {
-		if o.awaitsReturn(o.machine(host), t) && slices.ContainsFunc(o.rollouts, isStopped) {
-			t.notAwaited = model.Union(t.notAwaited, []string{host})
-		}
-	}
+	o.observeHeldFailures(t)
 
 	// The hosts of a rollout that is released in its first commit need no turn.
 	if status.Counts != t.counts && (!status.Released || len(t.hosts) > 0) {
@@ -577,6 +570,25 @@ func (o *oracle) observeCanary(t *trackedRollout) {
 	for _, m := range o.machines {
 		if m.hostID == chosen && m.name != t.waves.canary && o.mayReplaceCanary(t, m) {
 			t.waves.canary = m.name
+		}
+	}
+}
+
+// observeHeldFailures records the failed hosts that no longer have to go first.
+//
+// Docs: "Nor does it wait for one that a stopped rollout holds back"
+func (o *oracle) observeHeldFailures(t *trackedRollout) {
+	for _, host := range t.failedBefore {
+		m := o.machine(host)
+		holds := func(other *trackedRollout) bool {
+			if o.storedRollout(other.id).Halt != model.RolloutStopped {
+				return false
+			}
+
+			return other.holds[host] || (o.awaitsReturn(m, t) && !other.isOver)
+		}
+		if slices.ContainsFunc(o.rollouts, holds) {
+			t.notAwaited = model.Union(t.notAwaited, []string{host})
 		}
 	}
 }

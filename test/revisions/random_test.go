@@ -100,6 +100,7 @@ func TestRareSequencesKeepTheInvariants(t *testing.T) {
 		"one rollout restores what another one takes away again":    2636325065589940588,
 		"a correction replaces a revert that was never sent":        14065561232014018810,
 		"a failed host waits for a stopped return":                  1130741479639357734,
+		"a failed host waits for a stopped release":                 5480924899447778040,
 	} {
 		if result := s.play(t, generate(seed, sequenceLength(seed)), map[string]int{}); result.failure != "" {
 			t.Errorf("%s: %s\n%s", name, result.failure, strings.Join(result.log, "\n"))

@@ -411,7 +411,7 @@ func FailingIn(r state.Reader, ro *model.RolloutRow, hostID string) (failing mod
 		key := model.RolloutKey(ro.OrgID, id)
 		_, isUnreleased := state.Get[model.UnreleasedRow](r, key)
 		row, hadTurn := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(key, hostID))
-		if !isUnreleased || !hadTurn || id == ro.ID || isAheadWithoutTurn(row) {
+		if !isUnreleased || !hadTurn || id == ro.ID {
 			continue
 		}
 
@@ -427,13 +427,6 @@ func FailingIn(r state.Reader, ro *model.RolloutRow, hostID string) (failing mod
 	}
 
 	return failing
-}
-
-// isAheadWithoutTurn reports whether a healthy host has a rollout's revisions in its view, but was never sent them. A
-// revert does that to the hosts that were still waiting for the reverted release.
-func isAheadWithoutTurn(row *model.RolloutHostRow) bool {
-	isUnstarted := row.State == model.RolloutPending || row.State == model.RolloutCanceled
-	return isUnstarted && row.Wave == 0 && row.Failing != model.FailingThis
 }
 
 // isStillSpared reports whether a host has finished a replaced rollout without trying its values, and is spared those

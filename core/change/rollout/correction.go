@@ -82,10 +82,7 @@ func correctionsOf(r state.Reader, row *model.RolloutHostRow) (corrections []*mo
 // canaryStandIn returns the ID of the host that must replace the canary, or "". If a stopped rollout holds the canary
 // back, its correction has to start on a host that has failed there. The two would otherwise wait for each other.
 func (s status) canaryStandIn(r state.Reader) string {
-	isHeldCanary := func(row *model.RolloutHostRow) bool {
-		return row.HostID == s.Waves.Canary && row.State == model.RolloutPending &&
-			(s.isBehindHalted(r, row) || s.isBehindReturn(r, row))
-	}
+	isHeldCanary := func(row *model.RolloutHostRow) bool { return row.HostID == s.Waves.Canary && s.isHeldBack(r, row) }
 	if !s.Unreleased || s.Halt != "" || !slices.ContainsFunc(s.rows, isHeldCanary) {
 		return ""
 	}
@@ -100,12 +97,22 @@ func (s status) canaryStandIn(r state.Reader) string {
 	return ""
 }
 
-// heldRecoveries returns the failed hosts that should go first, but are waiting for a stopped rollout to restore an
-// application. That rollout may need this correction, so they go later. The evidence still protects the other hosts.
+// heldRecoveries returns the failed hosts that should go first, but that a stopped rollout holds back. That rollout may
+// need this correction on its own failed hosts, so they go later, unless no other host may go without them.
 func (s status) heldRecoveries(r state.Reader) []*model.RolloutHostRow {
-	return slicesx.Filter(s.recovering(), func(row *model.RolloutHostRow) bool {
-		return row.State == model.RolloutPending && s.isBehindReturn(r, row) && len(s.stoppedHoldersOf(r, row.HostID)) > 0
+	held := slicesx.Filter(s.recovering(), func(row *model.RolloutHostRow) bool {
+		return s.isHeldBack(r, row) && len(s.stoppedHoldersOf(r, row.HostID)) > 0
 	})
+	if len(held) == 0 || s.Halt != "" || s.evidence(r).barReason() != "" {
+		return nil
+	}
+
+	return held
+}
+
+// isHeldBack reports whether a host can't take its turn until another rollout continues.
+func (s status) isHeldBack(r state.Reader, row *model.RolloutHostRow) bool {
+	return row.State == model.RolloutPending && (s.isBehindHalted(r, row) || s.isBehindReturn(r, row))
 }
 
 func losePrecedence(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
