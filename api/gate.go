@@ -239,7 +239,9 @@ func checkGatePermissions(c *call, tx *state.Tx, at scope, v gate.Verdict) error
 			continue
 		}
 
-		if e.New.Gates.String() != old.String() || gate.LeavesPromotion(tx, e.New.ID) {
+		// Whoever adds promoteFrom must be able to revert that. A new environment can be deleted again.
+		joinsPromotion := e.Old != nil && e.Old.PromoteFrom == "" && e.New.PromoteFrom != ""
+		if e.New.Gates.String() != old.String() || joinsPromotion || gate.LeavesPromotion(tx, e.New.ID) {
 			return model.Errorf(model.Forbidden,
 				"only an administrator of environment %q may change its gates or its promoteFrom", e.New.Name)
 		}
