@@ -30,6 +30,7 @@ type Comparison struct {
 	erasable    map[*Object]bool     // the hosts that the request names in Destroy
 	next        siterecord.Ownership
 	secrets     secretPlan
+	adoption    adoptionPlan
 }
 
 // Compare compares a site with the organization. It returns an Invalid or TooLarge error for a bad request, and a
@@ -54,7 +55,7 @@ func (org Organization) Compare(ctx context.Context, req model.SiteRequest) (*Co
 	}
 
 	wanted := &interest{hosts: map[string][]string{}, contents: map[TypedName]bool{}, owners: c.owners}
-	wanted.addGenerated(local)
+	wanted.addSettings(local)
 	wanted.add(local)
 	wanted.add(base)
 
@@ -85,11 +86,15 @@ func (org Organization) Compare(ctx context.Context, req model.SiteRequest) (*Co
 		_ = c.keepLockedCopies(base, server)
 		c.compareHotfix(Hotfix{Base: base, Edited: local}, server)
 	} else {
+		c.giveUpAdopted(local, server)
 		c.compare(local, server)
 		c.planOwnership(local, server)
+		c.noteAdoptions(server)
+		c.refuseOverwrites()
 	}
 
 	c.planSecrets(local, base, server)
+	c.planAdoptedSettings(server)
 	c.refuseLostSecrets(local)
 	if err := memory.spendOnDifferences(c.differences); err != nil {
 		return nil, err
@@ -305,7 +310,7 @@ func (c *Comparison) spareForeignItems(d *Difference, warn bool) {
 		case !isSetting && d.local.UsesDefaults: // the driver has added it
 		case c.owned[idIn(owned)]:
 			return false
-		case warn && owned.Get("generated") != true && !c.foreign[idIn(owned)]:
+		case warn && owned.Get("generated") != true && !c.foreign[idIn(owned)] && !c.adoption.givenUp[idIn(owned)]:
 			c.warn("%s of %s is not in the site, which does not own it, so it stays", f.Name, d.Title())
 			c.result.HasAddedSettings = c.result.HasAddedSettings || (isSetting && !holdsSecret(owned))
 		}

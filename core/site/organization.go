@@ -37,9 +37,9 @@ type Organization struct {
 
 // interest is the part of an organization that the comparison with a site needs.
 type interest struct {
-	hosts     map[string][]string // names of the declared hosts, by the name of their environment
-	contents  map[TypedName]bool  // the objects whose files are compared
-	generated map[unit]bool       // the settings that are declared with generate
+	hosts    map[string][]string // names of the declared hosts, by the name of their environment
+	contents map[TypedName]bool  // the objects whose files are compared
+	settings map[unit]bool       // the settings that are declared with more than a mask
 	owners
 }
 
@@ -58,11 +58,11 @@ func (in *interest) add(site *Tree) {
 	}
 }
 
-// addGenerated adds the settings that a site declares with generate.
-func (in *interest) addGenerated(site *Tree) {
-	in.generated = map[unit]bool{}
-	for _, s := range site.generatedSettings() {
-		in.generated[unit{s.owner.home, s.key}] = true
+// addSettings adds the settings that a site may write.
+func (in *interest) addSettings(site *Tree) {
+	in.settings = map[unit]bool{}
+	for at, setting := range site.settings() {
+		in.settings[at] = !isUnknownSecret(setting)
 	}
 }
 
@@ -198,13 +198,13 @@ func (l *loader) unmaskEmptyDefaults(o *Object) {
 }
 
 // addHiddenSecrets adds secrets that a document omits because the caller may not read them: the sealed ones, the ones
-// that any site owns, and the ones that this site would otherwise generate again. They have no value to compare, so
+// that any site owns, and the ones that this site would overwrite or generate again. They have no value to compare, so
 // every guess differs. Sealing is randomized, so a sealed text can't confirm a guess either.
 func (l *loader) addHiddenSecrets(o *Object) {
 	shown := Items(o.Doc, "settings")
 	for _, row := range lookup.SettingRows(l.State, idIn(o.Doc)) {
 		isOwned := l.interest.recorded[row.ID] || l.interest.foreign[row.ID]
-		isNeeded := row.Sealed != "" || isOwned || l.interest.generated[unit{o.home, row.Name}]
+		isNeeded := row.Sealed != "" || isOwned || l.interest.settings[unit{o.home, row.Name}]
 		if shown[row.Name] != nil || !isNeeded {
 			continue
 		}

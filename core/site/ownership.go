@@ -120,7 +120,7 @@ func (c *Comparison) claim(server, local *Object) (conflicts []string) {
 
 	local = cmp.Or(local, server.withoutContent())
 	if server.Machine != nil {
-		claim(server.Machine, machineOf(server).home, local.WantsMachine, true)
+		claim(server.Machine, machineOf(server).home, local.WantsMachine && server.isProvisioned, true)
 	}
 
 	declared := Items(local.Doc, "settings")

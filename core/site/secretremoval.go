@@ -26,7 +26,7 @@ func (c *Comparison) planSecretRemovals(local, server *Tree) {
 	for _, o := range server.Objects {
 		deleted[o] = deleted[o] || deleted[o.Owner] // an owner precedes its children
 		switch {
-		case deleted[o] && o.Type.Name == "webhook":
+		case o.Type.Name == "webhook" && (deleted[o] || declaresSigningSecret(inSite[o.home])):
 			c.keepSigningSecret(o)
 		case !o.Type.Settings:
 		case deleted[o]:

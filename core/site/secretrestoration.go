@@ -111,15 +111,28 @@ func (c *Comparison) planSecrets(local, base, server *Tree) {
 
 // addSettingUpdate adds the difference that replaces a secret of a server's object with a generated one.
 func (c *Comparison) addSettingUpdate(s declaredSetting, server *Object) {
-	i := slices.IndexFunc(c.differences, func(d Difference) bool { return d.Path == server.home })
-	if i < 0 {
-		i = 0
-		c.differences = slices.Insert(c.differences, i,
-			Difference{Action: Update, Path: server.home, local: s.owner, server: server})
+	d := c.updateOf(s.owner, server)
+	field := Field{Name: "settings/" + s.key, Server: archive.Mask, Folder: TagGenerate, list: "settings", item: s.key}
+	d.Fields = append(d.Fields, field)
+}
+
+// updateOf returns the update of a server's object among the differences. If there is none, it adds an empty one after
+// the creations, which a setting may depend on.
+func (c *Comparison) updateOf(local, server *Object) *Difference {
+	end := 0
+	for i, d := range c.differences {
+		if d.Action == Update && d.Path == server.home {
+			return &c.differences[i]
+		}
+
+		if d.Action != Delete && d.machine() == nil {
+			end = i + 1
+		}
 	}
 
-	field := Field{Name: "settings/" + s.key, Server: archive.Mask, Folder: TagGenerate, list: "settings", item: s.key}
-	c.differences[i].Fields = append(c.differences[i].Fields, field)
+	update := Difference{Action: Update, Path: server.home, local: local, server: server}
+	c.differences = slices.Insert(c.differences, end, update)
+	return &c.differences[end]
 }
 
 // restoreSecrets finds the earlier values of the secrets that a creation or an update writes.
@@ -160,25 +173,35 @@ func (c *Comparison) restoreSecret(s declaredSetting, sealed string) {
 		return
 	}
 
-	settingPath := path.Join(o.home, "settings", s.key)
+	if !c.allowReturn(o, former) {
+		return
+	}
+
+	if sealed == "" || former.Undeclared {
+		restored := model.RestoredSecret{Path: path.Join(o.home, "settings", s.key), Rotate: s.rotationCommand()}
+		c.result.RestoredSecrets = append(c.result.RestoredSecrets, restored)
+	}
+}
+
+// allowReturn makes a former secret available to the writes of an object. If that could expose the secret, it sets
+// c.Refusal and returns false.
+func (c *Comparison) allowReturn(o *Object, former *model.FormerSecretRow) bool {
+	key := former.Setting.Name
 	if reason := c.exposureReason(o, former); reason != "" {
 		if c.Refusal == nil {
 			c.Refusal = model.Errorf(model.Conflict, "the secret %s would get its earlier value back, but %s; "+
-				"to get a new value instead, use another name", settingPath, reason)
+				"to get a new value instead, use another name", path.Join(o.home, "settings", key), reason)
 		}
 
-		return
+		return false
 	}
 
 	if c.secrets.restored[o.home] == nil {
 		c.secrets.restored[o.home] = map[string]*model.FormerSecretRow{}
 	}
 
-	c.secrets.restored[o.home][s.key] = former
-	if sealed == "" || former.Undeclared {
-		restored := model.RestoredSecret{Path: settingPath, Rotate: s.rotationCommand()}
-		c.result.RestoredSecrets = append(c.result.RestoredSecrets, restored)
-	}
+	c.secrets.restored[o.home][key] = former
+	return true
 }
 
 // formerKey returns the key of the FormerSecretRow for a setting. sealed is empty for a generated secret.
@@ -291,7 +314,7 @@ func (s declaredSetting) rotationCommand() string {
 // addRestorations passes the returning values to the operations that write their settings.
 func (c *Comparison) addRestorations(ops []Operation) {
 	for i, op := range ops {
-		if op.createsWebhook() {
+		if op.generatesSigningSecret() {
 			ops[i] = c.withSigningSecret(op)
 		} else if op.creates || strings.HasSuffix(op.Route, "settings.bulk") {
 			ops[i].restores = c.secrets.restored[op.object.home]
@@ -302,7 +325,7 @@ func (c *Comparison) addRestorations(ops []Operation) {
 // finishRestoration follows an operation that has written the settings of an object. It adds the returning secrets that
 // the site doesn't declare, and notes the IDs of all of them.
 func (c *Comparison) finishRestoration(tx *state.Tx, op Operation) error {
-	if op.createsWebhook() { // no revision covers it, so nothing can take it back
+	if op.generatesSigningSecret() { // no revision covers it, so nothing can take it back
 		state.Delete[model.FormerSecretRow](tx, c.signingSecretRow(op.object).Key())
 	}
 

@@ -3,6 +3,7 @@ package site
 import (
 	"fmt"
 
+	"github.com/muster-hq/muster/core/archive"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -14,6 +15,12 @@ const keySigningSecret = "signingSecret"
 // receiver and the body, because only someone who may read the secret may have it sign another message.
 func (c *Comparison) signingSecretRow(webhook *Object) *model.FormerSecretRow {
 	body, _ := webhook.Doc.Get("body").(string)
+
+	// An update keeps the fields that it omits.
+	if stored, ok := state.Get[model.WebhookRow](c.org.State, c.ids[webhook.home]); ok && !webhook.Doc.Has("body") {
+		body = stored.Document.Body
+	}
+
 	return &model.FormerSecretRow{
 		Site:      c.request.Site,
 		OwnerPath: fmt.Sprint(webhook.home, "/", webhook.Doc.Get("serverName"), "/", state.Digest([]byte(body))),
@@ -21,7 +28,17 @@ func (c *Comparison) signingSecretRow(webhook *Object) *model.FormerSecretRow {
 	}
 }
 
-// keepSigningSecret notes the signing secret of a deleted webhook for Record, unless the site has declared it.
+// declaresSigningSecret reports whether a site's webhook, which may be nil, has a value for its signing secret.
+func declaresSigningSecret(webhook *Object) bool {
+	if webhook == nil {
+		return false
+	}
+
+	secret := webhook.Doc.Get(keySigningSecret)
+	return !IsEmpty(secret) && secret != archive.Mask
+}
+
+// keepSigningSecret notes the signing secret of a server's webhook for Record, unless the site has declared it.
 func (c *Comparison) keepSigningSecret(webhook *Object) {
 	id := idIn(webhook.Doc)
 	_, isDeclared := c.record.Fields[id][keySigningSecret]
@@ -35,17 +52,22 @@ func (c *Comparison) keepSigningSecret(webhook *Object) {
 	c.secrets.removed = append(c.secrets.removed, former)
 }
 
-// withSigningSecret returns the creation of a webhook with its former signing secret, if there is one.
-func (c *Comparison) withSigningSecret(creation Operation) Operation {
-	former, ok := state.Get[model.FormerSecretRow](c.org.State, c.signingSecretRow(creation.object).Key())
-	if !ok || creation.object.Doc.Has(keySigningSecret) {
-		return creation
+// withSigningSecret returns the write of a webhook with its former signing secret, if there is one.
+func (c *Comparison) withSigningSecret(op Operation) Operation {
+	former, ok := state.Get[model.FormerSecretRow](c.org.State, c.signingSecretRow(op.object).Key())
+	if !ok {
+		return op
 	}
 
 	secret, _ := model.Decode[string](former.Setting.Value) // keepSigningSecret has encoded it
-	doc := creation.object.ownDoc(true)
+	doc := op.object.ownDoc(op.creates)
 	doc.SetValueForKey(keySigningSecret, secret)
-	return creation.withBody(doc)
+	return op.withBody(doc)
 }
 
-func (op Operation) createsWebhook() bool { return op.creates && op.object.Type.Name == "webhook" }
+// generatesSigningSecret reports whether the operation creates a webhook without a signing secret, or clears it.
+func (op Operation) generatesSigningSecret() bool {
+	o := op.object
+	isWritten := op.creates || (op.Route == o.Type.Route+".update" && o.Doc.Has(keySigningSecret))
+	return o.Type.Name == "webhook" && isWritten && IsEmpty(o.Doc.Get(keySigningSecret))
+}

@@ -3,6 +3,7 @@ package site
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -13,6 +14,11 @@ const (
 	noVersion = ""
 	// maxVersions limits how many reverts in a row Muster recognizes.
 	maxVersions = 8
+
+	// keyWholeSite is the key in model.SiteRow.Versions for the versions of the whole site.
+	keyWholeSite = "site"
+	// adoptedPrefix and an ID are the key for the version that the whole site had before it adopted that ID.
+	adoptedPrefix = "adopted/"
 )
 
 // isRecent reports whether a version is the latest in a list of model.SiteRow.Versions, or the one before it.
@@ -53,15 +59,31 @@ func (t *Tree) versionOfAll(types ...string) string {
 	return versionOf(versions)
 }
 
+// version returns the version of a whole site. It doesn't depend on secrets.
+func (t *Tree) version() string {
+	versions := map[string]string{}
+	for _, o := range t.Objects {
+		contents := slices.Sorted(slices.Values(o.contentDigests()))
+		versions[o.home] = versionOf([]any{withoutSecrets(o.Doc), ItemNames(o.Doc, "settings"), o.WantsMachine, contents})
+	}
+
+	return versionOf(versions)
+}
+
 // nextVersions returns model.SiteRow.Versions after the apply.
 func (c *Comparison) nextVersions(local, server *Tree) map[string][]string {
 	next := map[string][]string{}
 	maps.Copy(next, c.record.Versions)
-	maps.DeleteFunc(next, func(id string, _ []string) bool {
-		_, isRole := state.Get[model.RoleRow](c.org.State, id)
+	maps.DeleteFunc(next, func(key string, _ []string) bool {
+		if id, isAdopted := strings.CutPrefix(key, adoptedPrefix); isAdopted {
+			return !c.owned[id]
+		}
+
+		_, isRole := state.Get[model.RoleRow](c.org.State, key)
 		return !isRole
 	})
 
+	next[keyWholeSite] = withVersion(c.record.Versions[keyWholeSite], c.adoption.version)
 	for key, types := range map[string][]string{KeyRoles: {"role"}, KeyHosts: {"host", "context"}} {
 		next[key] = c.record.Versions[key]
 

@@ -31,7 +31,7 @@ func siteFlags(f *pflag.FlagSet) {
 		"allow erasing the disk of this `HOST`, to destroy, install or rebuild its machine; may be repeated")
 	f.Bool("no-repair", false, "deliver only the changes: don't retry failures, continue rollouts or restore drift")
 	f.Bool("force", false, "accept steps that would fail, roles that lose their hosts, and new secrets after a restore")
-	f.Bool("take-over", false, "take ownership of objects and settings that another site owns")
+	f.Bool("take-over", false, "take ownership of what another site owns, and overwrite hand-made objects")
 	f.IntSlice("override", nil, "allow the site to bring back this canceled or reverted `REVISION`; may be repeated")
 }
 

@@ -38,6 +38,7 @@ func TestSiteOwnsWhatItDeclaresWhoeverCreatedIt(t *testing.T) {
 
 	e.remove("roles.yaml")
 	e.edit("muster.yaml", "  extra: 1\n", "")
+	e.edit("muster.yaml", "hello", "not a revert")
 	e.ok("apply " + e.folder + " --detach")
 	e.expectNames("role list")
 	e.expectNames("setting list", "greeting")

@@ -193,7 +193,7 @@ func TestRestorationThatWouldExposeASecretIsRefused(t *testing.T) {
 	e.applyAsPlanned()
 
 	ray := e.appliedBy("ray", "users", "no access --env Lab")
-	e.declare("environments: {}").applyAsPlanned()
+	e.declare("environments: {Other: {}}").applyAsPlanned() // a revert would keep the hand-made Lab
 	ray.declare(labWithToken).expect("apply --detach "+e.folder, exitConflict, "ask an administrator")
 	e.applyAsPlanned()
 	e.expectSecret("token --env Lab", want)
