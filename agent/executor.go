@@ -739,7 +739,7 @@ func (ex *execution) restartDebt(s step, status wire.Status) *journal.RestartDeb
 	switch {
 	case succeeded && due:
 		return &journal.RestartDebt{Key: key, Due: false}
-	case !succeeded && !due && ex.dependencyChanged(s):
+	case !succeeded && !due && (ex.dependencyChanged(s) || ex.stopsOutdated(s)):
 		return &journal.RestartDebt{Key: key, Due: true}
 	}
 
@@ -749,6 +749,18 @@ func (ex *execution) restartDebt(s step, status wire.Status) *journal.RestartDeb
 // dependencyChanged reports whether a step that the service depends on changed something.
 func (ex *execution) dependencyChanged(s step) bool {
 	return slices.ContainsFunc(s.Restart, func(n int) bool { return ex.changed(s.first + n) })
+}
+
+// stopsOutdated reports whether a step stops a service after the order has changed its application. Such a step names
+// no dependencies. If it doesn't succeed, the service keeps running with its old files, and may be enabled again.
+func (ex *execution) stopsOutdated(s step) bool {
+	if s.Verb != wire.VerbApply || wantsRunning(s.Want) {
+		return false
+	}
+
+	return slices.ContainsFunc(ex.steps[:s.num], func(earlier step) bool {
+		return earlier.Type != servicesType && earlier.AppID == s.AppID && ex.changed(earlier.num)
+	})
 }
 
 // updateWatch starts or stops watching a step's resource for drift, according to the step and its status. After a

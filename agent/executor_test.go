@@ -255,6 +255,28 @@ func TestRestartStaysDueAfterFailedChange(t *testing.T) {
 	}
 }
 
+func TestServiceThatMissedItsStopRestartsOnlyIfItsFilesChanged(t *testing.T) {
+	t.Parallel()
+	s := newTestAgent(t)
+	s.services.running["nginx"] = true
+	s.start()
+	service := func(want string) wire.Step {
+		return wire.Step{Type: "services", Resource: "nginx", Verb: wire.VerbApply, Want: json.RawMessage(want)}
+	}
+
+	failing := apply("files", "/b", "1")
+	failing.Fail = "no"
+	for _, n := range []int{1, 3} { // only the first order changes the file
+		s.send(s.order(n, apply("files", "/a", "1"), failing, service(`{"running":false}`)))
+		s.outcome(s.order(n).ID)
+		s.send(s.order(n+1, service(`{"running":true}`)))
+		s.outcome(s.order(n + 1).ID)
+		if got := s.services.actCount("restart nginx"); got != 1 {
+			t.Errorf("%d restarts after order %d, want 1", got, n+1)
+		}
+	}
+}
+
 func TestInvalidMessagesAreDropped(t *testing.T) {
 	t.Parallel()
 	s := newTestAgent(t)

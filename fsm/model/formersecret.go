@@ -7,7 +7,8 @@ import (
 )
 
 // FormerSecretRow is a secret that a site has deleted or replaced, and whose value the site's files can't supply again.
-// The value returns if the same site declares the secret again.
+// The value returns if the same site declares the secret again. The table also keeps hand-made settings as they were
+// before a site declared them.
 type FormerSecretRow struct {
 	Site      string `json:"site"`
 	OwnerPath string `json:"ownerPath"` // such as "roles/db", because a recreated owner has another ID

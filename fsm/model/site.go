@@ -39,7 +39,7 @@ type SiteRequest struct {
 	// Exported has the IDs of the objects and settings that an export has written into the directory. They count as the
 	// site's, unless another site owns them.
 	Exported []string `json:"exported,omitempty"`
-	TakeOver bool     `json:"takeOver,omitempty"` // the site may declare what another site owns
+	TakeOver bool     `json:"takeOver,omitempty"` // the site may declare other sites' or overwrite hand-made objects
 	// Override lists the canceled or reverted revisions whose changes the site may restore.
 	Override []int `json:"override,omitempty"`
 	// Merged lists the commits of the hotfixes that the site's commit contains. A promotion may then replace them.
@@ -225,7 +225,8 @@ type SiteRow struct {
 	// Epoch is the cluster's epoch at the last apply of the whole site. Restoring a backup starts another one.
 	Epoch uint64 `json:"epoch"`
 	// Versions has digests of the last applied versions, oldest first, with which Muster recognizes a revert. Its keys
-	// are "roles" and "hosts" for all objects of those types, and a role's ID for that role's selector.
+	// are "roles" and "hosts" for all objects of those types, and a role's ID for that role's selector. The key "site"
+	// is for the whole site, and "adopted/ID" has its version from before it declared something hand-made.
 	Versions map[string][]string `json:"versions,omitempty"`
 	// Generated has the sorted IDs of the settings in Objects that the site last declared with generate.
 	// An apply keeps their values, so changing them causes no warning.

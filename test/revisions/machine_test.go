@@ -337,9 +337,11 @@ func (m *machine) run(steps []step) []agents.StepOutcome {
 // runSteps runs steps. Like the real agent, it skips all steps after one that fails.
 func (m *machine) runSteps(steps []step) (outcomes []agents.StepOutcome) {
 	m.failed = nil
+	changedApps := map[string]bool{}
 	for i, s := range steps {
 		// The restart is due even if this step is skipped.
-		if slices.ContainsFunc(s.Restart, func(cause int) bool { return outcomes[cause].Changed }) {
+		stopsOutdated := s.Verb == "apply" && s.stopsService() && changedApps[s.Origin.Application]
+		if stopsOutdated || slices.ContainsFunc(s.Restart, func(cause int) bool { return outcomes[cause].Changed }) {
 			m.due[restartKey(s.Resource)] = true
 		}
 
@@ -364,6 +366,7 @@ func (m *machine) runSteps(steps []step) (outcomes []agents.StepOutcome) {
 		}
 
 		changed := len(m.events) > eventsBefore
+		changedApps[s.Origin.Application] = changedApps[s.Origin.Application] || changed
 		for _, handler := range s.Notifies {
 			m.due[handler] = m.due[handler] || changed
 		}

@@ -719,7 +719,7 @@ func (o *oracle) observeSelection(id string) {
 		m := o.machine(h.Host)
 
 		// A repair plans its change in the turn, and the host shows as pending until that is sent.
-		if s.started != nil && (hasStarted(h.State) || len(h.Changes) > 0) && !s.started[h.Host] {
+		if s.started != nil && (h.State == model.RolloutRunning || o.hasOpenChange(m, h)) && !s.started[h.Host] {
 			s.started[h.Host] = true
 			o.checkRepair(m)
 		}
@@ -740,6 +740,12 @@ func (o *oracle) observeSelection(id string) {
 	if !o.rollout(id).State.Open() {
 		delete(o.selections, id)
 	}
+}
+
+// hasOpenChange reports whether a host has work queued in a rollout. One that awaits a retry lists only old changes.
+func (o *oracle) hasOpenChange(m *machine, h model.RolloutHost) bool {
+	open := state.List[model.Change](o.db.Local(), model.OpenChangesOf(m.hostID))
+	return slices.ContainsFunc(open, func(c *model.Change) bool { return slices.Contains(h.Changes, c.OrderNum) })
 }
 
 // checkRepair checks that a host was allowed to start its turn in a repair. checkOrder covers what it receives.

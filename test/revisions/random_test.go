@@ -101,6 +101,7 @@ func TestRareSequencesKeepTheInvariants(t *testing.T) {
 		"a correction replaces a revert that was never sent":        14065561232014018810,
 		"a failed host waits for a stopped return":                  1130741479639357734,
 		"a failed host waits for a stopped release":                 5480924899447778040,
+		"a service misses its stop after a rollback":                7604641716844701143,
 	} {
 		if result := s.play(t, generate(seed, sequenceLength(seed)), map[string]int{}); result.failure != "" {
 			t.Errorf("%s: %s\n%s", name, result.failure, strings.Join(result.log, "\n"))
