@@ -39,11 +39,14 @@ func declaredValues(want json.RawMessage) resource.State {
 	return values
 }
 
+// isAction reports whether a step applies something other than its application's declaration, for example because a
+// person stops a service.
+func isAction(s *wire.Step) bool { return s.Watch != nil }
+
 // newAttributes returns the revertible attributes of a step that r doesn't have for the step's application.
 func (c *Change) newAttributes(r record, s *wire.Step) []string {
 	reverter, ok := c.types.Get(s.Type).(resource.AttributeReverter)
-	isAction := s.Watch != nil // for example, a person stops a service
-	if !ok || !c.manages(s) || isAction {
+	if !ok || !c.manages(s) || isAction(s) {
 		return nil
 	}
 
@@ -141,7 +144,7 @@ func (c *Change) revertedValues(ctx context.Context, step int) (resource.State, 
 	s := c.steps[step]
 	r, _ := c.renamedRecord(step)
 	reverter, ok := c.types.Get(s.Type).(resource.AttributeReverter)
-	if !ok {
+	if !ok || isAction(s) {
 		return nil, nil
 	}
 
@@ -239,7 +242,7 @@ func (c *Change) willDeclare(r record, name string) bool {
 func (c *Change) endDeclarations(ctx context.Context, step int, status wire.Status) {
 	s := c.steps[step]
 	r, _ := c.ledger.get(c.key(step))
-	if len(r.Attributes) == 0 || !c.manages(s) || status == wire.StatusSkipped {
+	if len(r.Attributes) == 0 || !c.manages(s) || isAction(s) || status == wire.StatusSkipped {
 		return
 	}
 

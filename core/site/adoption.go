@@ -102,7 +102,8 @@ func (c *Comparison) refuseOverwrites() {
 		changesContent := slices.ContainsFunc(d.Fields, func(f Field) bool {
 			// Environments usually exist before a site gives them waves or promoteFrom, and that loses nothing.
 			fillsEnvironment := isAdopted && d.server.Type.Name == "environment" && IsEmpty(f.Server) && f.Diff == ""
-			return f.list != "settings" && !fillsEnvironment
+			isRename := f.list == renamePart // renamedFrom names the object, so that is no accident
+			return f.list != "settings" && !fillsEnvironment && !isRename
 		})
 
 		if isAdopted && changesContent && d.server.Type.Name != "host" {
@@ -154,19 +155,24 @@ func (c *Comparison) keepAdoptedSetting(server *Object, row *model.SettingRow) {
 	c.secrets.removed = append(c.secrets.removed, former)
 }
 
+// hasSecretValue reports whether a setting stores a secret, which may be the default of a link.
 func (c *Comparison) hasSecretValue(row *model.SettingRow) bool {
-	return row.Kind() == model.SettingSimple && row.Hosts == "" && isSecretRow(c.org.State, row)
+	return len(row.Value) > 0 && row.Hosts == "" && isSecretRow(c.org.State, row)
 }
 
 // restoreAdoptedSetting adds the difference that returns a setting to its value from before the adoption.
 func (c *Comparison) restoreAdoptedSetting(server *Object, current *model.SettingRow) {
 	key := current.Name
-	stored, ok := state.Get[model.FormerSecretRow](c.org.State, adoptedRow(current).Key())
-	if !ok {
+
+	// The key of the row depends on the earlier value's sealed text.
+	place := model.FormerSecretsAt(c.org.Row.ID, "", adoptedRow(current).OwnerPath)
+	kept := state.List[model.FormerSecretRow](c.org.State, place)
+	if len(kept) == 0 {
 		c.warn("settings/%s of %s keeps its value, because the earlier one has expired or was rotated", key, server.Title())
 		return
 	}
 
+	stored := slices.MaxFunc(kept, func(a, b *model.FormerSecretRow) int { return a.Removed.Compare(b.Removed) })
 	if stored.Setting.Version == current.Version {
 		return
 	}
@@ -182,12 +188,13 @@ func (c *Comparison) restoreAdoptedSetting(server *Object, current *model.Settin
 		setting.Value = nil
 	}
 
-	// A secret stays out of the operation's body. It takes the place of a value that would be unsealed or generated.
-	if c.hasSecretValue(&former.Setting) {
-		if !c.allowReturn(server, &former) {
-			return
-		}
+	isSecret := c.hasSecretValue(&former.Setting)
+	if isSecret && !c.allowReturn(server, &former) {
+		return
+	}
 
+	// A secret stays out of the operation's body. It takes the place of a value that would be unsealed or generated.
+	if isSecret && former.Setting.Kind() == model.SettingSimple {
 		setting.Value = nil
 		if setting.Sealed == "" {
 			setting.Generate = 32

@@ -52,7 +52,7 @@ func returningSecret(tx *state.Tx, doc *model.Setting) *model.SettingRow {
 // forgetFormerSecret ensures that no apply brings back a value that someone rotates or deletes by hand, perhaps because
 // it has leaked. old is the row that is replaced or deleted, or nil.
 func forgetFormerSecret(tx *state.Tx, old *model.SettingRow) {
-	if old == nil || model.ParseSecrecy(old.Schema) == nil || delivery.IsApplyingSite(tx) {
+	if old == nil || delivery.IsApplyingSite(tx) {
 		return
 	}
 

@@ -55,6 +55,28 @@ func TestRevertRestoresTheSettingsThatACommitAdopted(t *testing.T) {
 	}
 }
 
+func TestRevertRestoresAHandMadeSecretAfterASealedOne(t *testing.T) {
+	t.Parallel()
+	_, e := appliedLab(t, "users")
+	e.ok("secret set token --generate --detach")
+	want := e.secretValue("token")
+	sealed := e.typing("hunter2", "secret seal token -o jsonpath=$.sealed")
+	e.declare(emptyLab + "settings:\n  token: !sealed " + sealed).applyAsPlanned()
+	e.expectSecret("token", "hunter2")
+	e.declare(emptyLab).applyAsPlanned()
+	e.expectSecret("token", want)
+}
+
+func TestRevertOfAnAdoptionKeepsALaterManualEdit(t *testing.T) {
+	t.Parallel()
+	_, e := appliedLab(t, "users")
+	e.ok("setting set size 1 --detach")
+	e.declare(emptyLab + "settings: {size: 1}").applyAsPlanned()
+	e.ok("setting set size 3 --detach")
+	e.declare(emptyLab).applyAsPlanned()
+	e.prints("setting show size -o jsonpath={.value}", exitDone, "3")
+}
+
 func TestRevertRestoresTheSourceOfAnAdoptedSetting(t *testing.T) {
 	t.Parallel()
 	_, e := appliedLab(t, "users")
