@@ -156,7 +156,7 @@ func TestOnlyThoseWhoMayReadFilesSeeAHandMadeOneInAPlan(t *testing.T) {
 	s := newShop(t)
 	const content = "listen 81\npassword = hunter2\n"
 	s.p1.handMade = map[string]string{fileOf("db"): content}
-	s.do(createApplication(application("db")))
+	s.do(site(createApplication(application("db"))))
 	planWith := func(template string) model.PlanTask {
 		var p model.Plan
 		s.must(json.Unmarshal([]byte(s.planText(site(setTemplate("db", template), install(s.p1, "db")))), &p))
