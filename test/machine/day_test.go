@@ -146,14 +146,20 @@ func (r *rig) setConnected(up bool) {
 }
 
 // driftHistory returns the timeline of each resource, with a letter for each entry: d for drifted, c for corrected.
-// Others are quoted.
+// Others are quoted, except that a saved copy of a manual edit only makes its file appear in the result.
 func (r *rig) driftHistory() map[string]string {
 	var entries []struct{ Message string }
 	r.must(json.Unmarshal([]byte(r.muster("host", "timeline", host, "--kind", "drift", "--limit", "1000", "-o", "json")),
 		&entries))
 	history := map[string]string{}
 	form := regexp.MustCompile(`^(?:applications/)?([^ :]+)(?: of application \w+)?(?: has (d)rifted| was (c)orrected|(.*))`)
+	savedCopy := regexp.MustCompile(`^a correction saved the edited file as \S+/edits/root/[^/]+(/\S+)$`)
 	for _, e := range entries {
+		if parts := savedCopy.FindStringSubmatch(e.Message); parts != nil {
+			history[parts[1]] += ""
+			continue
+		}
+
 		parts := form.FindStringSubmatch(e.Message)
 		history[parts[1]] += strings.Join(parts[2:], "")
 	}
