@@ -102,7 +102,7 @@ func (c *Comparison) refuseOverwrites() {
 		changesContent := slices.ContainsFunc(d.Fields, func(f Field) bool {
 			// Environments usually exist before a site gives them waves or promoteFrom, and that loses nothing.
 			fillsEnvironment := isAdopted && d.server.Type.Name == "environment" && IsEmpty(f.Server) && f.Diff == ""
-			isRename := f.list == renamePart // renamedFrom names the object, so that is no accident
+			isRename := f.list == renamePart // renamedFrom names the object, so the edit is deliberate
 			return f.list != "settings" && !fillsEnvironment && !isRename
 		})
 

@@ -69,7 +69,7 @@ type trackedRollout struct {
 	isAlone      bool     // no other rollout was open when it started
 	isGated      bool     // Prod has had a window ever since the rollout started
 	failedBefore []string // hosts that had failed in the rollouts that it took over
-	notAwaited   []string // those of them that need not go first
+	notAwaited   []string // the hosts in failedBefore that need not go first
 	isPaused     bool
 	isResumed    bool
 	sawWindow    bool // Prod has been open for changes at some time since the rollout started
