@@ -94,6 +94,21 @@ func TestRevertRestoresTheSourceOfAnAdoptedSetting(t *testing.T) {
 	}
 }
 
+func TestRevertKeepsTheDefaultOfAnAdoptedLinkSecret(t *testing.T) {
+	t.Parallel()
+	admin, e := appliedLab(t, "deployers")
+	const link = `{link: organizations/acme/settings/missing, value: hunter2, schema: {type: string, secret: true}}`
+	admin.ok("setting set token --detach -f " + admin.file("setting.yaml", link))
+	e.declare(emptyLab + "settings: {token: x}").applyAsPlanned()
+
+	shown := e.declare(emptyLab).applyAsPlanned() + e.ok("setting list -o json")
+	if strings.Contains(shown, "hunter2") {
+		t.Errorf("a deployer sees the default:\n%s", shown)
+	}
+
+	admin.expectSecret("token", "hunter2")
+}
+
 func TestRevertKeepsTheObjectsThatACommitAdopted(t *testing.T) {
 	t.Parallel()
 	_, e := appliedLab(t, "users")
