@@ -568,10 +568,19 @@ func (o *oracle) observeCanary(t *trackedRollout) {
 
 	chosen := o.storedRollout(t.id).Waves.Canary
 	for _, m := range o.machines {
-		if m.hostID == chosen && m.name != t.waves.canary && o.mayReplaceCanary(t, m) {
+		if m.hostID == chosen && m.name != t.waves.canary && (o.mayReplaceCanary(t, m) || o.isCanaryUnaffected(t)) {
 			t.waves.canary = m.name
 		}
 	}
+}
+
+// isCanaryUnaffected reports whether a rollout omits or has skipped its canary.
+//
+// Docs: "If the canary has nothing to change when its turn comes, another host becomes the canary."
+func (o *oracle) isCanaryUnaffected(t *trackedRollout) bool {
+	return !slices.ContainsFunc(o.rolloutHosts(t.id), func(h model.RolloutHost) bool {
+		return h.Host == t.waves.canary && h.State != model.RolloutSkipped
+	})
 }
 
 // observeHeldFailures records the failed hosts that no longer have to go first.

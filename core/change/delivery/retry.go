@@ -123,6 +123,29 @@ func removesAwaited(r state.Reader, change *model.Change) bool {
 	return len(change.Removals) > 0 && slices.ContainsFunc(awaitedApplications(r, host), change.Removes)
 }
 
+// HasFailuresToFinish reports whether a host has failures for which a turn in ro must answer. That excludes the
+// applications in another rollout's failed removal while one of them is returning. Only the returning rollout finishes
+// that removal, and it may need ro first.
+func HasFailuresToFinish(r state.Reader, ro *model.RolloutRow, hostID string) bool {
+	ownRollouts := []string{ro.Key()}
+	if own, ok := state.Get[model.UnreleasedRow](r, ro.Key()); ok {
+		for _, id := range own.Replaces {
+			ownRollouts = append(ownRollouts, model.RolloutKey(ro.OrgID, id))
+		}
+	}
+
+	waiting := slicesx.Filter(plan.FailedChanges(r, hostID), func(change *model.Change) bool {
+		return !slices.Contains(ownRollouts, change.Rollout) && removesAwaited(r, change)
+	})
+	for _, failure := range plan.HostFailures(r, hostID) {
+		if !slices.ContainsFunc(waiting, func(change *model.Change) bool { return change.Removes(failure.AppID) }) {
+			return true
+		}
+	}
+
+	return false
+}
+
 // checkRemovals returns a Conflict error if a retry would uninstall one of the awaitedApplications.
 func checkRemovals(r state.Reader, host *model.HostRow, retry *plan.Draft) error {
 	awaited := awaitedApplications(r, host)

@@ -162,7 +162,7 @@ func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHo
 	}
 
 	changes := changesOfTurn(tx, &row)
-	if len(changes) == 0 && (len(retry) > 0 || hasFailedBefore) && hasFailures(tx, row.HostID) {
+	if len(changes) == 0 && (len(retry) > 0 || hasFailedBefore) && delivery.HasFailuresToFinish(tx, ro, row.HostID) {
 		return errors.New(cmp.Or(plan.HostDecisionReason(tx, row.HostID),
 			"it still has failed tasks, and nothing in this rollout repairs them: see muster host show"))
 	}
