@@ -181,6 +181,26 @@ func TestHostKeepsTwoApplicationsThatReturnInSeparateRollouts(t *testing.T) {
 	})
 }
 
+func TestApplicationThatMovesToAnotherRoleInTwoRolloutsIsKept(t *testing.T) {
+	for _, waves := range []string{"", "batch=1"} {
+		for verb, uninstalls := range map[string]int{"resume": 0, "cancel": 1} {
+			t.Run(waves+", "+verb, func(t *testing.T) {
+				s := newShop(t)
+				s.do(action("name:p3", "label", object{"labels": object{"tier": "none"}}))
+				addition := s.hold(apply(updateRole("base", "*", "motd", "web")))
+				s.do(apply(assignToWeb()).with(waves))
+				s.expectNever("uninstall-web", s.p1, s.p2, s.s1)
+
+				s.do(control(addition, verb))
+				s.expectKept()
+				for _, m := range []*machine{s.p1, s.p2, s.s1} {
+					s.expectRuns(m, "uninstall-web", uninstalls)
+				}
+			})
+		}
+	}
+}
+
 func TestFailedPurgeEndsWhenTheApplicationIsAssignedAgain(t *testing.T) {
 	for _, isInFlight := range []bool{false, true} {
 		t.Run(fmt.Sprint("in flight: ", isInFlight), func(t *testing.T) {
