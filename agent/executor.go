@@ -470,7 +470,8 @@ func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for reported := 0; sleep.For(ctx, progressInterval); {
+		// The first report may have no outcome. It shows that the agent is working on a long first step.
+		for reported := -1; sleep.For(ctx, progressInterval); {
 			if r := ex.result(); len(r.Outcomes) > reported {
 				reported = len(r.Outcomes)
 				r.Reached = reported

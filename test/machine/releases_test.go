@@ -557,3 +557,25 @@ services: [notes]`, program))
 	out, err = apply("", killer)
 	r.contains(fmt.Sprint(out, err), "notes.service keeps restarting", "1 failed")
 }
+
+func TestProgressShowsALongFirstStepAndTheHealthWait(t *testing.T) {
+	r := startNode(t).addHost(host)
+	r.write("/etc/systemd/system/idle.service", "[Service]\nExecStart=/bin/sleep infinity\n")
+	r.sh("systemctl start idle")
+	r.local("site/muster.yaml", `
+site: slow
+applications:
+  slow:
+    commands:
+      - name: prepare
+        run: until [ -e /run/go ]; do sleep 0.1; done; systemctl restart idle
+        check: test -e /run/go
+roles: {all: {hosts: "*", applications: [slow]}}
+`)
+	r.muster("apply", "site", "--yes", "--detach")
+	id := strings.Fields(r.muster("rollout", "list", "-o", "name"))[0]
+	progress := []string{"api", "GET", "organizations/" + r.site.Org + "/rollouts/" + id, "-o", "json"}
+	r.waitMuster(progress, "1 of 1: ", "running on the host")
+	r.sh("touch /run/go")
+	r.waitMuster(progress, "services must stay up for 10 seconds")
+}

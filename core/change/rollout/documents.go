@@ -650,16 +650,19 @@ func (v Viewer) findStep(
 		}
 
 		// The agent withholds results while it may still roll the change back.
-		suffix := ""
+		isChecking := false
 		order, isSent := state.Get[model.Order](v.State, c.Order)
 		if isSent && want == model.TaskPending && v.See.Secrets(c.Secrets) {
 			i = min(max(i, order.Reached), len(tasks)-1)
-			if order.Reached >= len(tasks) {
-				suffix = " (checking the result)"
-			}
+			isChecking = order.Reached >= len(tasks)
 		}
 
-		doc.Step = fmt.Sprintf("%d of %d: %s%s", i+1, len(tasks), tasks[i].Title(), suffix)
+		activity := tasks[i].Title()
+		if isChecking {
+			activity = "checking the result (services must stay up for 10 seconds)"
+		}
+
+		doc.Step = fmt.Sprintf("%d of %d: %s", i+1, len(tasks), activity)
 		return c, tasks[i]
 	}
 
