@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/muster-hq/muster/agent/health"
 	"github.com/muster-hq/muster/agent/upgrade"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/sleep"
@@ -48,6 +49,11 @@ func (ex *execution) upgrade(ctx context.Context, s step, begun bool, r *wire.St
 		<-ctx.Done()
 		return errStopping
 	case a.binary.Has(u.Digest):
+		// Like any other service, the new agent must stay up before the rollout moves on.
+		if begun && !sleep.For(ctx, health.MinUptime) {
+			return errStopping
+		}
+
 		r.Changed = begun
 		return nil
 	case begun: // the old binary is running again, so the new one has failed

@@ -360,7 +360,7 @@ start_unit() {
 
 remove_binary() {
 	if [ -e "$unit" ]; then systemctl -q disable --now muster-agent; fi
-	rm -rf "$unit" /usr/bin/muster-agent /usr/bin/.muster-agent.new "$etc" /var/lib/muster-agent /etc/logrotate.d/muster-agent
+	rm -rf "$unit" /usr/bin/muster-agent /usr/bin/.muster-agent.* "$etc" /var/lib/muster-agent /etc/logrotate.d/muster-agent
 	find /var/log/ -maxdepth 1 -name 'muster-agent.log*' -exec rm {} +
 }
 

@@ -1,6 +1,6 @@
 // Package upgrade replaces the binary of the running agent. The new binary first runs on trial, as a child of the old
 // one, and is installed only after it has exchanged encrypted messages with the cluster. So a failure, a crash or a
-// reboot leaves nothing to undo.
+// reboot leaves nothing to undo. If the new binary keeps crashing afterward, the old one returns.
 package upgrade
 
 import (
@@ -33,20 +33,21 @@ const running = "/proc/self/exe"
 
 // Binary is the program file of this process. It is not safe for concurrent use.
 type Binary struct {
-	path    string
-	digest  string        // "" until it is needed
-	trial   time.Duration // of the staged binary
-	failure error         // of the last trial
+	path     string
+	stateDir string
+	digest   string        // "" until it is needed
+	trial    time.Duration // of the staged binary
+	failure  error         // of the last trial
 }
 
-// Open returns the binary of this process.
-func Open() (*Binary, error) {
+// Open returns the binary of this process, whose agent uses stateDir.
+func Open(stateDir string) (*Binary, error) {
 	path, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("find the agent's binary: %w", err)
 	}
 
-	return &Binary{path: path}, nil
+	return &Binary{path: path, stateDir: stateDir}, nil
 }
 
 // OnTrial reports whether this process is the new binary of an upgrade, which must not run orders.
@@ -63,32 +64,33 @@ func (b *Binary) staged() string {
 // Has reports whether the running binary has this SHA-256.
 func (b *Binary) Has(digest string) bool {
 	if b.digest == "" {
-		b.digest = runningDigest()
+		b.digest, _ = digestOf(running) // an unreadable binary matches no digest
 	}
 
 	return b.digest == digest
 }
 
-// runningDigest returns "" if the binary cannot be read.
-func runningDigest() string {
-	f, err := os.Open(running)
+// digestOf returns the SHA-256 of a file in hexadecimal.
+func digestOf(path string) (string, error) {
+	f, err := os.Open(path)
 	if err != nil {
-		return ""
+		return "", err
 	}
 	defer f.Close()
 
 	sum := sha256.New()
 	if _, err := io.Copy(sum, f); err != nil {
-		return ""
+		return "", err
 	}
 
-	return hex.EncodeToString(sum.Sum(nil))
+	return hex.EncodeToString(sum.Sum(nil)), nil
 }
 
 // Stage writes a new binary next to the running one, for Switch. trial is how long it may wait for the cluster.
 func (b *Binary) Stage(data []byte, trial time.Duration) error {
 	b.trial = trial
 	b.failure = nil
+	ResetCrashes(b.stateDir)
 	b.deleteStaged()
 	syscall.ForkLock.RLock() // a file cannot be executed while a forked child has it open for writing
 	defer syscall.ForkLock.RUnlock()
@@ -117,11 +119,14 @@ func (b *Binary) deleteStaged() { _ = os.Remove(b.staged()) } // usually there i
 // Abandon deletes what an unsuccessful upgrade has left, and returns why it failed.
 func (b *Binary) Abandon() error {
 	b.deleteStaged()
-	if b.failure == nil {
-		return errors.New("the agent or the machine was restarted during its trial; order the upgrade again")
+	switch {
+	case b.failure != nil:
+		return b.failure
+	case len(b.recentStarts(time.Now())) >= maxStarts:
+		return errors.New("it kept crashing after its trial; the agent's log on the host has the cause")
 	}
 
-	return b.failure
+	return errors.New("the agent or the machine was restarted during its trial; order the upgrade again")
 }
 
 // Switch tries the staged binary, installs it, and replaces this process with it. It returns only if that fails.
@@ -183,6 +188,10 @@ func (b *Binary) install() error {
 	if installed, err := os.Stat(b.path); err != nil || !os.SameFile(self, installed) {
 		return fmt.Errorf(
 			"%s was replaced or removed since the agent started; restart the agent, then order the upgrade again", b.path)
+	}
+
+	if err := b.keepPrevious(); err != nil {
+		return fmt.Errorf("the old binary cannot be kept as a fallback: %w", err)
 	}
 
 	if err := os.Rename(b.staged(), b.path); err != nil {

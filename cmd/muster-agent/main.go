@@ -95,6 +95,8 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	switch args[0] {
 	case "run":
 		err = runCommand(ctx, args[1:], stderr)
+	case "prestart":
+		err = prestartCommand(args[1:], stderr)
 	case "status", "doctor":
 		err = statusCommand(ctx, args[0], args[1:], stdout, stderr)
 	case "providers":

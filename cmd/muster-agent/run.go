@@ -168,10 +168,16 @@ func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	defer stop()
 
 	context.AfterFunc(ctx, stop) // a second signal ends the process immediately
-	binary, err := upgrade.Open()
+	binary, err := upgrade.Open(f.state)
 	if err != nil {
 		log.Warn("this agent cannot upgrade itself", "error", err)
 	}
+
+	defer func() {
+		if ctx.Err() != nil {
+			upgrade.ResetCrashes(f.state)
+		}
+	}()
 
 	service, stopWatchdog := sdnotify.Start(log)
 	defer stopWatchdog()

@@ -3,7 +3,9 @@
 package machine
 
 import (
+	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -58,6 +60,8 @@ func TestAgentInstallsAndWorksWithoutSystemd(t *testing.T) {
 		r.sh("kill -9 $(cat /run/sleeper.pid)")
 		r.waitMuster([]string{"drift", "list", m.name}, "sleeper")
 
+		r.checkCrashingUpgrade(dist+"/agent/muster-agent-linux-"+runtime.GOARCH, m.name)
+
 		// After the reboot the agent cannot start until the guard has undone this.
 		r.muster("app", "install", "broken", m.name, "--detach")
 		r.waitSh("grep nonsense /etc/muster-agent/agent.yaml")
@@ -73,6 +77,15 @@ func TestAgentInstallsAndWorksWithoutSystemd(t *testing.T) {
 		r.waitSh("! pgrep 'muster|sleep'")
 		r.guest.Close()
 	}
+}
+
+// checkCrashingUpgrade temporarily replaces the binary that the node offers, and checks that a host survives it.
+func (r *rig) checkCrashingUpgrade(offered, name string) {
+	r.must(os.Rename(offered, offered+".real"))
+	r.must(os.WriteFile(offered, []byte(crashingAgent), 0o644))
+	r.contains(r.musterFails("agent", "upgrade", name), "kept crashing")
+	r.must(os.Rename(offered+".real", offered))
+	r.muster("agent", "upgrade", name)
 }
 
 // checkBootJobs checks that a boot without the agent loads the firewall and undoes a risky change.

@@ -62,10 +62,10 @@ func startUpgradable(t *testing.T) (r *rig, binary string, offer func(binary str
 	}
 }
 
-// expectBinary checks that a binary is installed and runs, and that no other is left.
+// expectBinary checks that a binary is installed and runs, and that no staged one is left.
 func (r *rig) expectBinary(binary string) {
 	r.t.Helper()
-	r.expect(`sha256sum /proc/$(systemctl show -P MainPID muster-agent)/exe $(find /usr/bin -name '*muster*') | cut -c-64 | uniq`, wire.Digest([]byte(binary)))
+	r.expect(`sha256sum /proc/$(systemctl show -P MainPID muster-agent)/exe $(find /usr/bin -name '*muster*' ! -name '*.previous') | cut -c-64 | uniq`, wire.Digest([]byte(binary)))
 }
 
 func TestAgentIsUpgradedOverTheBus(t *testing.T) {
@@ -94,6 +94,30 @@ func TestAgentIsUpgradedOverTheBus(t *testing.T) {
 	r.sh(installPackage)
 	r.expectBinary(old)
 	r.expect("systemctl stop muster-agent; dpkg -r muster-agent >/dev/null; find /usr/bin -name '*muster*'", "")
+}
+
+// crashingAgent passes its trial, during which the old binary is still installed.
+const crashingAgent = "#!/bin/sh\n[ -z \"$MUSTER_AGENT_TRIAL\" ] || exec /usr/bin/muster-agent \"$@\"\nexit 2\n"
+
+func TestPreviousAgentReturnsIfTheNewOneKeepsCrashing(t *testing.T) {
+	r, old, offer := startUpgradable(t)
+	offer(crashingAgent)
+	r.contains(r.musterFails("agent", "upgrade", host), "the agent stays at version", "kept crashing")
+	r.expectBinary(old)
+
+	offer(old + "2")
+	r.muster("agent", "upgrade", host)
+	r.sh("for i in 1 2 3 4 5 6; do systemctl restart muster-agent; done")
+	r.expectBinary(old + "2")
+
+	for range 4 {
+		pid := strings.TrimSpace(r.sh("systemctl show -P MainPID muster-agent"))
+		r.sh("kill -KILL " + pid)
+		r.waitSh("[ $(systemctl show -P MainPID muster-agent) != " + pid + " ] && systemctl is-active muster-agent")
+	}
+
+	r.expectBinary(old)
+	r.install(`{"name":"a","files":[{"name":"f","path":"/etc/f"}]}`)
 }
 
 func TestOldAgentContinuesWhenNewOneFails(t *testing.T) {
