@@ -66,8 +66,43 @@ func (o *oracle) isReturning(m *machine, app string, except *trackedRollout) boo
 // Docs: "Until then, `db2` receives no other change, and other rollouts treat it like an offline host."
 func (o *oracle) awaitsReturn(m *machine, except *trackedRollout) bool {
 	return slices.ContainsFunc(appNames(), func(app string) bool {
-		return o.sent[m.name][app] != "" && (o.isReturning(m, app, except) || o.returnsWithAll(m, app, except))
+		return o.sent[m.name][app] != "" &&
+			(o.isReturning(m, app, except) || o.returnsWithAll(m, app, except) || o.isMoving(m, app, except))
 	})
+}
+
+// isMoving reports whether a host's turn in t may remove an application only because it lacks an earlier rollout.
+//
+// Docs: "An online host waits in the same way if a rollout removes an application that an earlier open rollout assigns"
+func (o *oracle) isMoving(m *machine, app string, t *trackedRollout) bool {
+	for includes := range o.views(m) {
+		hasAppAfter := func(turns ...*trackedRollout) bool {
+			return stateOf(o.revisions, func(r *revision) bool {
+				if slices.ContainsFunc(turns, func(turn *trackedRollout) bool { return turn.withdraws(r) }) {
+					return false
+				}
+
+				return includes(r) || (slices.Contains(turns, r.rollout) && r.reaches(m.env))
+			}).hasApp(m, app)
+		}
+
+		for _, other := range o.rollouts {
+			if !other.isOver && other.startsBefore(t) && !hasAppAfter(t) && hasAppAfter(other, t) {
+				return true
+			}
+		}
+	}
+
+	return false
+}
+
+func (t *trackedRollout) startsBefore(other *trackedRollout) bool {
+	byNumber := func(a, b *revision) int { return a.number - b.number }
+	return slices.MinFunc(t.revisions, byNumber).number < slices.MinFunc(other.revisions, byNumber).number
+}
+
+func (t *trackedRollout) withdraws(canceled *revision) bool {
+	return slices.ContainsFunc(t.revisions, func(r *revision) bool { return slices.Contains(r.withdraws, canceled) })
 }
 
 // returnsWithAll is like isReturning for all open rollouts together.

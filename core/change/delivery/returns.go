@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/plan"
@@ -50,6 +51,64 @@ func returnsAwaitedBy(r state.Reader, change *model.Change) (rollouts []string) 
 
 		for _, turn := range restoringTurns(r, change.HostID, sent.AppID, turns) {
 			rollouts = appendNew(rollouts, turn.rollout)
+		}
+	}
+
+	return rollouts
+}
+
+// EarlierAssignments returns the open rollouts that may assign an application which ro removes, and that started with
+// an earlier revision. Because later ones don't count, two rollouts never wait for each other.
+func EarlierAssignments(r state.Reader, ro *model.RolloutRow) []*model.UnreleasedRow {
+	if !ro.Unreleased {
+		return nil
+	}
+
+	r = revision.Untracked(r)
+	changesAssignments := func(u *model.UnreleasedRow) bool {
+		return slices.ContainsFunc(revision.RowsOf(r, u), func(row state.RowName) bool {
+			return slices.Contains([]string{"role", "host", "context"}, row.Table)
+		})
+	}
+
+	open := slicesx.Filter(revision.ListUnreleased(r, ro.OrgID), func(u *model.UnreleasedRow) bool { return u.Open })
+	own, ok := state.Get[model.UnreleasedRow](r, ro.Key())
+	if !ok || len(open) < 2 || !changesAssignments(own) {
+		return nil
+	}
+
+	return slicesx.Filter(open, func(u *model.UnreleasedRow) bool {
+		return u.Rollout != ro.ID && changesAssignments(u) && firstNumber(r, u) < firstNumber(r, own)
+	})
+}
+
+func firstNumber(r state.Reader, u *model.UnreleasedRow) int {
+	return slices.Min(append(revision.Numbers(r, u.OrgID, u.Revisions...), math.MaxInt))
+}
+
+// ReturnsBeforeTurn returns the IDs of the EarlierAssignments of ro that must reach a host first. Its turn in ro would
+// otherwise uninstall an application that only moves, for example from one role to another.
+func ReturnsBeforeTurn(
+	r state.Reader, ro *model.RolloutRow, hostID string, earlier []*model.UnreleasedRow,
+) (rollouts []string) {
+	if len(earlier) == 0 {
+		return nil
+	}
+
+	own, ok := state.Get[model.UnreleasedRow](r, ro.Key())
+	if !ok {
+		return nil
+	}
+
+	turn := upcomingTurn{revisions: own}
+	removed := without(assignedAfter(r, hostID, nil), assignedAfter(r, hostID, []upcomingTurn{turn}))
+	if len(removed) == 0 {
+		return nil
+	}
+
+	for _, u := range earlier {
+		if len(without(removed, assignedAfter(r, hostID, []upcomingTurn{{revisions: u}, turn}))) < len(removed) {
+			rollouts = append(rollouts, u.Rollout)
 		}
 	}
 

@@ -32,6 +32,8 @@ type status struct {
 	planning   bool
 	allSkipped bool // it is the run of a workflow, and none of its hosts could take part
 	action     Action
+
+	earlierAssignments []*model.UnreleasedRow // see delivery.EarlierAssignments
 }
 
 // load reads the hosts of a rollout. An open rollout from before a restore is presented as paused, even though its
@@ -43,6 +45,7 @@ func load(r state.Reader, ro *model.RolloutRow) status {
 		planning:   isPlanning(r, ro),
 		action:     actionOf(ro),
 	}
+	s.earlierAssignments = delivery.EarlierAssignments(r, ro)
 
 	s.allSkipped = ro.Workflow != nil && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
 		return row.State != model.RolloutSkipped || hadNothingToDo(ro, row)

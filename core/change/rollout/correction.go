@@ -129,7 +129,7 @@ func (s status) stoppedHoldersOf(r state.Reader, hostID string) []*model.Rollout
 		}
 	}
 
-	for _, id := range delivery.AwaitedReturns(r, hostID) {
+	for _, id := range s.awaitedReturns(r, hostID) {
 		keys = append(keys, model.RolloutKey(s.OrgID, id))
 	}
 

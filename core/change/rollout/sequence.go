@@ -275,16 +275,26 @@ func (s status) isAbsent(r state.Reader, row *model.RolloutHostRow) bool {
 // hostWait returns which returning application or which role a host's queue is waiting for, or "". endsWait says that
 // the host's turn in this rollout may be what it needs.
 func (s status) hostWait(r state.Reader, row *model.RolloutHostRow) (reason string, endsWait bool) {
-	if returns := delivery.AwaitedReturns(r, row.HostID); len(returns) > 0 {
+	if returns := s.awaitedReturns(r, row.HostID); len(returns) > 0 {
 		return delivery.ReturnReason(returns), slices.Contains(returns, s.ID)
 	}
 
 	return delivery.RoleWaitReason(r, row.HostID), s.endsRoleWait(row)
 }
 
+// awaitedReturns returns the IDs of the rollouts that assign an application which a host would uninstall, either in a
+// queued change or in its turn.
+func (s status) awaitedReturns(r state.Reader, hostID string) []string {
+	if returns := delivery.AwaitedReturns(r, hostID); len(returns) > 0 {
+		return returns
+	}
+
+	return delivery.ReturnsBeforeTurn(r, s.RolloutRow, hostID, s.earlierAssignments)
+}
+
 // isBehindReturn reports whether a host is waiting for another rollout to restore one of its applications.
 func (s status) isBehindReturn(r state.Reader, row *model.RolloutHostRow) bool {
-	returns := delivery.AwaitedReturns(r, row.HostID)
+	returns := s.awaitedReturns(r, row.HostID)
 	return len(returns) > 0 && !slices.Contains(returns, s.ID)
 }
 

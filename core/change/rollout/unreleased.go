@@ -156,6 +156,7 @@ func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHo
 		retry = delivery.ChangesToRetry(tx, ro, row.HostID)
 	}
 
+	awaitsSeveral := len(delivery.AwaitedReturns(tx, row.HostID)) > 1
 	if err := delivery.TakeTurn(tx, ro, row.HostID, retry); err != nil {
 		return err
 	}
@@ -184,8 +185,8 @@ func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHo
 		return err
 	}
 
-	// If other rollouts assign an application that the change removes, only the last of those turns can send it.
-	if len(delivery.AwaitedReturns(tx, row.HostID)) > 0 {
+	// If several rollouts restore applications that one change removes, only the last turn can send it.
+	if awaitsSeveral && len(delivery.AwaitedReturns(tx, row.HostID)) > 0 {
 		return nil
 	}
 
