@@ -27,6 +27,9 @@ type input struct {
 // Docs: "A value or a combination of values that has failed, and that no host has passed"
 const allKeys = "*"
 
+// membersKey is the key of the input with the members of a host list.
+const membersKey = "members"
+
 // inputs has the inputs that a machine may have. Those that it certainly has are true.
 type inputs map[input]bool
 
@@ -82,8 +85,9 @@ type turn struct {
 	isFailed bool   // when it was last observed
 }
 
-// recordInputs notes what a machine's new order brings it, and in which rollouts that starts its turn.
-func (o *oracle) recordInputs(m *machine) {
+// recordInputs notes what a machine's new order brings it, and in which rollouts that starts its turn. files are
+// the machine's files after the order.
+func (o *oracle) recordInputs(m *machine, files map[string]string) {
 	order, _ := state.Find[model.Order](o.db.Local(), model.OpenOrderOf(m.hostID))
 	change, _ := state.Get[model.Change](o.db.Local(), order.ChangeID)
 	for _, key := range change.Rollouts() {
@@ -98,6 +102,11 @@ func (o *oracle) recordInputs(m *machine) {
 	}
 
 	o.inputs[m] = inputsOf(m, o.sent[m.name], views...)
+	for app, file := range files {
+		if _, members, hasList := strings.Cut(file, " |"); hasList && o.sent[m.name][app] != "" {
+			o.inputs[m][input{app, membersKey, "|" + members}] = true
+		}
+	}
 }
 
 // recordFailedTurns notes the inputs of the machines whose turn has just failed.
@@ -163,7 +172,8 @@ func (o *oracle) isAwaited(id string, hosts []model.RolloutHost, in input) bool 
 	return slices.ContainsFunc(hosts, func(h model.RolloutHost) bool {
 		m := o.machine(h.Host)
 		isDesired := isSetByAction || o.latest().inputs(m)[in] || (m.env == "Prod" && o.prodHead().inputs(m)[in])
-		return h.State == model.RolloutPending && isDesired && !o.inputs[m][in]
+		readsList := in.key == membersKey && o.sent[m.name][in.app] != ""
+		return h.State == model.RolloutPending && (isDesired || readsList) && !o.inputs[m][in]
 	})
 }
 

@@ -154,7 +154,7 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 		o.checkFiles(m, files, ignored)
 	}
 
-	o.recordInputs(m)
+	o.recordInputs(m, files)
 	o.checkSuspects(m)
 	o.countTrouble(m)
 }
