@@ -182,7 +182,14 @@ func (o *oracle) isAwaited(id string, hosts []model.RolloutHost, in input) bool 
 //
 // Docs: "Hosts that would enroll later count too, including those that lack one of the failed host's labels."
 func (o *oracle) awaitsNewHosts(t *trackedRollout, m *machine, in input) bool {
-	if t == nil || t.isOver || in.value == "" || !slices.Contains(slices.Collect(maps.Values(t.rows())), in.value) {
+	if t == nil || t.isOver || in.value == "" {
+		return false
+	}
+
+	isPartOfInput := func(value string) bool {
+		return value == in.value || (in.key == allKeys && slices.Contains(strings.Fields(in.value), value))
+	}
+	if !slices.ContainsFunc(slices.Collect(maps.Values(t.rows())), isPartOfInput) {
 		return false
 	}
 
