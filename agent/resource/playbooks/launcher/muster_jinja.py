@@ -27,8 +27,9 @@ PATH_FUNCTIONS = frozenset(
     "directory exists expanduser file fileglob is_dir is_file is_link is_mount link link_exists mount realpath".split())
 
 # Reference is the use of a variable, with the nodes of the attributes or subscripts that follow it. A lookup has the
-# name "lookup", and its arguments as keys. The first key of hostvars may also be a list of hosts.
-Reference = collections.namedtuple("Reference", "name keys")
+# name "lookup", and its arguments as keys. The first key of hostvars may also be a list of hosts. owner is the
+# variable whose definition has the reference, if there is one.
+Reference = collections.namedtuple("Reference", "name keys owner", defaults=[None])
 
 # From Ansible 2.19 on, only strings that are marked as trusted are code. Before, all were unless marked as unsafe.
 trust = getattr(ansible.template, "trust_as_template", lambda text: text)
@@ -104,11 +105,18 @@ def split_access(node):
     return None
 
 
+def embedded_templates(call):
+    """Returns the syntax trees of the strings in a lookup, because Ansible evaluates them too."""
+    strings = [trust(node.value) for node in call.find_all(nodes.Const) if isinstance(node.value, str)]
+    return [parse(str(string)) for string in strings if is_code(string)]
+
+
 def reference_at(node):
     """Returns the reference that a node is, and the nodes in it that may have others. The reference may be None."""
     if isinstance(node, nodes.Call) and is_name(node.node, "lookup", "query", "q") and node.args:
         files = [keyword.value for keyword in node.kwargs if keyword.key == "file"]
-        return Reference("lookup", node.args + files), node.iter_child_nodes(exclude=["node"])
+        children = list(node.iter_child_nodes(exclude=["node"])) + embedded_templates(node)
+        return Reference("lookup", node.args + files), children
 
     if isinstance(node, (nodes.Include, nodes.Import, nodes.FromImport, nodes.Extends)):
         return Reference("lookup", [nodes.Const("template"), node.template]), [node.template]
@@ -211,11 +219,15 @@ class Scope:
         name = reference.name
         if name not in seen and name not in ("hostvars", "vars", "groups", "ansible_facts"):
             seen.add(name)
-            yield from self.references([self.variables.get(name), self.future.get(name)], seen)
+            for inner in self.references(self.definitions(name), seen):
+                yield inner._replace(owner=inner.owner or name)
+
+    def definitions(self, name):
+        return [self.variables.get(name), self.future.get(name)]
 
     def simplify(self, reference):
         """Replaces the indirect ways to read one of the host's own variables with the direct one."""
-        name, keys = reference
+        name, keys, _ = reference
         if name == "hostvars" and keys and is_name(keys[0], "inventory_hostname"):
             name, keys = "vars", keys[1:]
         elif name == "lookup" and (is_constant(keys[0], "vars") or is_constant(keys[0], "ansible.builtin.vars")):
@@ -230,7 +242,7 @@ class Scope:
     def is_known(self, reference):
         name = reference.name
         if name == "lookup":
-            plugin, *terms = [self.pattern_of(key) for key in reference.keys]
+            plugin, *terms = [self.term_pattern(key) for key in reference.keys]
             plugin = plugin.rsplit(".", 1)[-1]
             is_in_tree = all(is_below(os.path.expanduser(term), TREE) for term in terms)
             return plugin in PURE_LOOKUPS or (plugin in ("file", "fileglob", "first_found") and is_in_tree)
@@ -263,6 +275,17 @@ class Scope:
             return str(result)
 
         return self.pattern_of(parse(str(value))) if is_code(value) else "*"
+
+    def term_pattern(self, node):
+        """Is like pattern_of for an argument of a lookup, whose strings may be templates themselves."""
+        if isinstance(node, (nodes.Concat, nodes.Add)):
+            return "".join(self.term_pattern(child) for child in node.iter_child_nodes())
+
+        if isinstance(node, nodes.Const):
+            return self.pattern(trust(str(node.value)))
+
+        value = self.evaluate(trust("{{ %s }}" % node.name)) if isinstance(node, nodes.Name) else UNKNOWN
+        return str(value) if isinstance(value, str) else self.pattern_of(node)
 
     def pattern_of(self, node, depth=0):
         """Is like pattern for a node of a syntax tree."""

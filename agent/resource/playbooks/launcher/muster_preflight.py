@@ -19,8 +19,8 @@ from ansible.playbook.helpers import load_list_of_blocks
 from muster_jinja import UNKNOWN, Scope, as_list, condition_as_code, is_code, leaves_of, trust
 from muster_rules import (CONTROLLER_MODULES, SSH_CONNECTIONS, connection_of, find_files, groups_of, loop_variable,
                           may_match, new_groups, possible_iterations, read_files, source_files)
-from muster_run import (CONTROLLER_NAMES, HOST, Refusal, SkippableRefusal, ancestors_of, is_controller_only, module_of,
-                        source_of, tasks_in)
+from muster_run import (CONTROLLER_NAMES, HOST, Refusal, SkippableRefusal, ancestors_of, is_controller_only, is_handler,
+                        module_of, source_of, tasks_in)
 from muster_vault import MissingSecret
 
 # No playbook changes these facts. They select the tasks for this host's system.
@@ -48,6 +48,14 @@ def may_download(task):
     """Reports whether a task may copy files from its host to the controller."""
     module = module_of(task)
     return module == "fetch" or (module == "synchronize" and task.args.get("mode", "push") != "push")
+
+
+def may_be_selected(play, task, variables):
+    """Reports whether its tags may let a task run. Ansible ignores the tags of handlers."""
+    try:
+        return is_handler(task) or task.evaluate_tags(play.only_tags, play.skip_tags, variables)
+    except AnsibleError:  # a tag may depend on an item that only a run knows
+        return True
 
 
 class Preflight:
@@ -135,11 +143,11 @@ class Preflight:
         is_unknown = "*" in self.notified or (self.notified and is_code(handler.name))
         return is_unknown or any(name in self.notified for name in names)
 
-    def walk(self, play, blocks, visit):
-        variables = self.variable_manager.get_vars(play=play)
+    def walk(self, play, blocks, visit, include=None):
+        """Visits the tasks that the tags select. Tags see the variables of the dynamic include that added them."""
+        variables = self.variable_manager.get_vars(play=play, task=include)
         for task in tasks_in(blocks):
-            is_handler = hasattr(task, "listen")
-            if not task.implicit and (is_handler or task.evaluate_tags(play.only_tags, play.skip_tags, variables)):
+            if not task.implicit and may_be_selected(play, task, variables):
                 self.attempt(task, visit, play, task)
 
     def visit(self, play, task):
@@ -290,19 +298,20 @@ class Preflight:
             parent.vars = {**parent.vars, name: UNKNOWN_ITEM if name in scope.future else scope.variables[name]}
 
         if module == "include_role":
-            self.walk(play, self.load_role(play, parent, scope), visit)
+            self.walk(play, self.load_role(play, parent, scope), visit, parent)
             return
 
+        parent_block = parent.build_parent_block()  # only the first call has the keywords of apply
         nearby = scope.with_variable("ansible_search_path", [os.path.dirname(task.get_path())] + scope.search_path)
         for path in read_files(source_files(task, nearby)):
             try:
                 blocks = load_list_of_blocks(
-                    self.load_yaml(path) or [], play=play, parent_block=parent.build_parent_block(), role=task._role,
-                    use_handlers=hasattr(task, "listen"), loader=self.loader, variable_manager=self.variable_manager)
+                    self.load_yaml(path) or [], play=play, parent_block=parent_block, role=task._role,
+                    use_handlers=is_handler(task), loader=self.loader, variable_manager=self.variable_manager)
             except Exception:  # a run will report the error if it gets here
                 continue
 
-            self.walk(play, blocks, visit)
+            self.walk(play, blocks, visit, parent)
 
     def load_yaml(self, path):
         if "trusted_as_template" in inspect.signature(self.loader.load_from_file).parameters:  # since Ansible 2.19

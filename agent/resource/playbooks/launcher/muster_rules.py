@@ -113,6 +113,23 @@ def source_files(task, scope):
     return find_files(pattern, subdirectory, scope.search_path)
 
 
+def override_advice(owner):
+    """Says how to avoid a lookup. owner is the variable that it defines, or None."""
+    return "set %s in the playbook's vars" % owner if owner else "replace the lookup with a variable"
+
+
+def check_password(term, search_path, owner):
+    """Refuses a password lookup, unless the tree has its file."""
+    file = re.split(r" +\w+=", term)[0]
+    if "*" in file:
+        raise Refusal("the name of the password file %s is unknown before the run: put the name into an inventory "
+                      "variable, or %s" % (file, override_advice(owner)))
+
+    if file != "/dev/null" and not find_files(file, "", search_path[-1:]):
+        raise Refusal("the password lookup would generate another password on each host: add %s to the tree, or %s"
+                      % (file, override_advice(owner)))
+
+
 def loop_variable(task):
     return getattr(task.loop_control, "loop_var", None) or "item"
 
@@ -348,10 +365,10 @@ class Rules:
     def check_code(self, play, scope, value, seen=None):
         """Refuses Jinja code that reads something from the controller or from another host."""
         seen = set() if seen is None else seen
-        for name, keys in scope.references(value):
+        for name, keys, owner in scope.references(value):
             if name == "lookup":
-                plugin, *terms = [scope.pattern_of(key) for key in keys]
-                self.check_lookup(play, scope, plugin, terms, seen)
+                plugin, *terms = [scope.term_pattern(key) for key in keys]
+                self.check_lookup(play, scope, plugin, terms, seen, owner)
             elif name == "hostvars":
                 self.check_hostvars(play, scope, keys)
             elif name == "ansible_env" and keys and scope.pattern_of(keys[0]).startswith("SSH_"):
@@ -403,7 +420,7 @@ class Rules:
             raise Refusal("it reads %s of %s through hostvars, which has no facts or results of other hosts: put the "
                           "value into the inventory" % ("variables" if "*" in name else name, other))
 
-    def check_lookup(self, play, scope, plugin, terms, seen):
+    def check_lookup(self, play, scope, plugin, terms, seen, owner=None):
         name = plugin.rsplit(".", 1)[-1]
         search_path = scope.search_path
         path = lookup_loader.find_plugin(plugin) or "/"
@@ -419,9 +436,6 @@ class Rules:
                     self.check_templates(play, scope, contents, seen)
         elif name == "password":
             for term in terms:
-                file = term.split(" ")[0]
-                if file != "/dev/null" and ("*" in file or not find_files(file, "", search_path[-1:])):
-                    raise Refusal("the password lookup would generate another password on each host: add %s to the "
-                                  "tree, or use a Vault file" % file)
+                check_password(term, search_path, owner)
         elif name not in PURE_LOOKUPS and name not in ("url", "dig", "random_choice", "random_string"):
-            raise Refusal("the lookup %s reads from the controller: set the variable in the playbook's vars" % plugin)
+            raise Refusal("the lookup %s reads from the controller: %s" % (plugin, override_advice(owner)))

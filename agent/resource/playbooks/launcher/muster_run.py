@@ -49,6 +49,11 @@ def source_of(task):
     return str(task.get_path()).replace(TREE + "/", "")
 
 
+def is_handler(task):
+    """Reports whether a task is a handler, or was included by one."""
+    return hasattr(task, "listen")
+
+
 def hides_changes(task):
     return task.changed_when in (False, [False])
 
