@@ -28,6 +28,7 @@ from ansible.vars.manager import VariableManager
 import muster_vault
 from muster_jinja import Scope, is_code, leaves_of
 from muster_preflight import Preflight
+from muster_remedy import explain
 from muster_rules import SSH_CONNECTIONS, Rules, check_location
 from muster_run import (CONTROLLER_NAMES, HOST, JOB, SCRATCH, TREE, Refusal, ancestors_of, emit, is_below,
                         is_controller_only, is_probe, source_of)
@@ -184,7 +185,7 @@ def guard_tasks(loader, rules):
         try:
             rules.check_task(play, task, scope, is_own=host.name == HOST)
         except Refusal as refusal:
-            raise Refusal("%s: %s" % (source_of(task), refusal)) from None
+            raise Refusal("%s: %s" % (source_of(task), explain(refusal, task))) from None
 
         if JOB["isCheck"]:
             prepare_for_check(task)

@@ -4,6 +4,7 @@ It uses Ansible's own objects and variables. Where a condition or the name of a 
 assumes every possibility.
 """
 
+import collections
 import inspect
 import json
 import os
@@ -17,6 +18,7 @@ from ansible.playbook.block import Block
 from ansible.playbook.helpers import load_list_of_blocks
 
 from muster_jinja import UNKNOWN, Scope, as_list, condition_as_code, is_code, leaves_of, trust
+from muster_remedy import explain
 from muster_rules import (CONTROLLER_MODULES, SSH_CONNECTIONS, connection_of, find_files, groups_of, loop_variable,
                           may_match, new_groups, possible_iterations, read_files, source_files)
 from muster_run import (CONTROLLER_NAMES, HOST, Refusal, SkippableRefusal, ancestors_of, is_controller_only, is_handler,
@@ -34,6 +36,9 @@ READING_MODULES = CONTROLLER_MODULES + ("find", "ping", "setup", "slurp", "stat"
 
 # Scope takes this for a fact that it doesn't have yet.
 UNKNOWN_ITEM = trust("{{ ansible_unknown_item }}")
+
+# Notification says that a task may notify the handlers with a name, which is * if it is unknown.
+Notification = collections.namedtuple("Notification", "task name")
 
 
 def gather_stable_facts():
@@ -58,6 +63,10 @@ def may_be_selected(play, task, variables):
         return True
 
 
+def without_role(handler_name):
+    return str(handler_name).split(" : ")[-1]
+
+
 class Preflight:
     def __init__(self, loader, rules):
         self.loader = loader
@@ -66,33 +75,35 @@ class Preflight:
         self.variable_manager = rules.variable_manager
         self.host = self.inventory.get_host(HOST)
         self.future = {}  # see Scope
-        self.notified = set()
+        self.notifications = []  # in the current play
         self.possible_groups = set()  # patterns for the groups that a group_by may add this host to
         self.controller_writes = []  # the tasks so far with which other hosts may change the controller's files
-        self.refusals = {}  # the first message for each reason in each file
+        self.refusals = []  # in the current play, each with its task or play
 
     def run(self, path):
         """Returns the reasons to refuse a playbook."""
         self.variable_manager.set_host_facts(HOST, gather_stable_facts())
         playbook = Playbook.load(path, variable_manager=self.variable_manager, loader=self.loader)
+        messages = {}  # the first for each reason in each file
         for play in playbook.get_plays():
             self.loader.set_basedir(play._included_path or playbook._basedir)
+            self.notifications = []
+            self.refusals = []
             self.attempt(play, self.check_play, play)
 
-        return list(self.refusals.values())
+            # The remedy for a handler depends on all notifications of its play.
+            for subject, refusal in self.refusals:
+                reason = explain(refusal, subject, self.notifiers_of(subject, set()) if is_handler(subject) else [])
+                place = source_of(subject)
+                messages.setdefault((place.rpartition(":")[0], reason), place + ": " + reason)
+
+        return list(messages.values())
 
     def attempt(self, subject, check, *arguments):
         try:
             check(*arguments)
         except (Refusal, AnsibleError) as refusal:
-            self.refuse(subject, str(refusal).partition("\n")[0], isinstance(refusal, SkippableRefusal))
-
-    def refuse(self, subject, reason, is_skippable):
-        if is_skippable:
-            reason += " (its tags: %s)" % (", ".join(map(str, subject.tags)) or "none")
-
-        place = source_of(subject)
-        self.refusals.setdefault((place.rpartition(":")[0], reason), place + ": " + reason)
+            self.refusals.append((subject, refusal))
 
     def scope_of(self, play, task, host):
         variables = self.variable_manager.get_vars(play=play, host=host, task=task)
@@ -126,7 +137,7 @@ class Preflight:
 
         # A handler may notify another.
         handlers = list(tasks_in(play.compile_roles_handlers() + play.handlers))
-        while due := [handler for handler in handlers if self.is_notified(handler)]:
+        while due := [handler for handler in handlers if self.direct_notifiers_of(handler)]:
             handlers = [handler for handler in handlers if all(handler is not other for other in due)]
             self.walk(play, due, self.visit)
 
@@ -138,10 +149,25 @@ class Preflight:
             if scope.evaluate(name) is UNKNOWN:
                 self.note_variables(files)
 
-    def is_notified(self, handler):
-        names = [str(name) for name in [handler.name] + as_list(handler.listen)]
-        is_unknown = "*" in self.notified or (self.notified and is_code(handler.name))
-        return is_unknown or any(name in self.notified for name in names)
+    def note_notifications(self, task, scope):
+        names = scope.evaluate(as_list(task.notify))
+        for name in ["*"] if names is UNKNOWN else leaves_of(names):
+            self.notifications.append(Notification(task, without_role(name)))
+
+    def direct_notifiers_of(self, handler):
+        names = ["*"] + [without_role(name) for name in [handler.name] + as_list(handler.listen)]
+        return [task for task, name in self.notifications if name in names or is_code(handler.name)]
+
+    def notifiers_of(self, handler, seen):
+        """Returns the tasks that may make a handler run, also through the handlers that notify or include it."""
+        notifiers = []
+        for member in filter(is_handler, [handler, *ancestors_of(handler)]):
+            for task in self.direct_notifiers_of(member):
+                if id(task) not in seen:
+                    seen.add(id(task))
+                    notifiers += self.notifiers_of(task, seen) if is_handler(task) else [task]
+
+        return notifiers
 
     def walk(self, play, blocks, visit, include=None):
         """Visits the tasks that the tags select. Tags see the variables of the dynamic include that added them."""
@@ -161,17 +187,16 @@ class Preflight:
 
         # Nothing tells which files a command writes, so any later task may depend on them.
         while scopes and self.controller_writes:
-            self.refuse(self.controller_writes.pop(0), "for another host, it may change files on the controller before "
-                        "this host reads them: commit those files, and skip the task with skipTags", is_skippable=True)
+            refusal = SkippableRefusal("for another host, it may change files on the controller before this host reads "
+                                       "them, so commit those files and skip it")
+            self.refusals.append((self.controller_writes.pop(0), refusal))
 
         # The play's other hosts may run what this one skips.
         if not scopes and self.may_reach_further(play, task) and self.rules.differs_by_host(play, own_scope, task.when):
             self.check_other_hosts(play, task)
 
         for scope in scopes:
-            for name in as_list(task.notify):
-                self.notified.add("*" if is_code(name) else name.split(" : ")[-1])
-
+            self.note_notifications(task, scope)
             if module == "include_vars":
                 self.note_variables(source_files(task, scope), task.args.get("name"))
             elif module == "group_by":
@@ -210,8 +235,7 @@ class Preflight:
         if is_controller_only(hosts):
             scopes = self.rules.check_task(play, task, self.foreign_scope(play, task, hosts[0]), is_own=False)
             if scopes and module not in CONTROLLER_MODULES:
-                raise SkippableRefusal("its play is for localhost, but there is no controller: "
-                                       "skip the task with skipTags")
+                raise SkippableRefusal("its play is for localhost, but there is no controller")
 
         self.rules.note_assignments(task)
         if module == "group_by":
@@ -249,8 +273,7 @@ class Preflight:
             for scope in possible_iterations(task, self.foreign_scope(play, task, host)):
                 target = scope.pattern(task.delegate_to or host.name)
                 if target == HOST or "*" in target:
-                    raise SkippableRefusal("delegate_to in a play for %s may run it on this host: "
-                                           "skip the task with skipTags" % host.name)
+                    raise SkippableRefusal("delegate_to in a play for %s may run it on this host" % host.name)
 
                 is_local = connection_of(task, scope) in ("local", "*") and not self.rules.is_controller(HOST)
                 is_on_controller = is_local or self.is_other_controller(target)

@@ -27,10 +27,12 @@ INERT_MODULES = ("assert", "debug", "fail", "pause", "set_stats", "validate_argu
 CONTROLLER_MODULES = INERT_MODULES + (
     "group_by", "include", "include_role", "include_tasks", "include_vars", "meta", "set_fact")
 
+# The reason, and the alternative to skipping the task.
 REFUSED_MODULES = {
-    "add_host": "add_host changes the inventory for other hosts: add them to the inventory instead",
-    "reboot": "reboot would end the run: skip the task with skipTags, and use muster reboot",
-    "synchronize": "synchronize runs rsync on the controller: use copy",
+    "add_host": ("add_host changes the inventory for other hosts", "replace it with entries in the inventory"),
+    "fetch": ("fetch copies a file to the controller", None),
+    "reboot": ("reboot would end the run, so use muster reboot afterward", None),
+    "synchronize": ("synchronize runs rsync on the controller", "use copy"),
 }
 
 # The argument that names a file on the controller, and the directory in which Ansible looks for it.
@@ -312,19 +314,17 @@ class Rules:
     def check_keywords(self, play, task, scope):
         module = module_of(task)
         if module in REFUSED_MODULES:
-            raise Refusal(REFUSED_MODULES[module])
-
-        if module == "fetch":
-            raise SkippableRefusal("fetch copies a file to the controller: skip the task with skipTags")
+            raise SkippableRefusal(*REFUSED_MODULES[module])
 
         if module == "pause" and not {"seconds", "minutes"} & set(task.args):
-            raise SkippableRefusal("pause prompts for input, but nobody can answer: skip the task with skipTags")
+            raise SkippableRefusal("pause prompts for input, but nobody can answer")
 
         if self.runs_once(play, task, scope) and module == "meta":
             raise Refusal("a controller lets the first host decide about end_play for all: use end_host")
 
         if self.runs_once(play, task, scope):
-            raise Refusal("run_once needs the play's other hosts: move the task to a play for one host")
+            raise SkippableRefusal("run_once needs the play's other hosts",
+                                   "remove run_once if every host may run it, move it to a play for one host")
 
         # One host at a time is the only way to keep the others from continuing after a failure.
         if is_true(scope.evaluate(task.any_errors_fatal)):
@@ -339,18 +339,17 @@ class Rules:
         own_names = (HOST, "", "None") + (CONTROLLER_NAMES if is_controller else ())
         target = scope.pattern(task.delegate_to or HOST)
         if target not in own_names and not is_omitted(target):
-            raise SkippableRefusal("delegate_to runs it on %s, but a playbook stays on its host: "
-                                   "skip the task with skipTags" % ("another host" if "*" in target else target))
+            raise SkippableRefusal("delegate_to runs it on %s, but a playbook stays on its host"
+                                   % ("another host" if "*" in target else target))
 
         is_shared_target = task.delegate_to and "inventory_hostname" not in task.delegate_to
         if is_shared_target and target == HOST and not self.is_alone(play):
-            raise SkippableRefusal("delegate_to also runs it here for the play's other hosts: "
-                                   "skip the task with skipTags")
+            raise SkippableRefusal("delegate_to also runs it here for the play's other hosts")
 
         connection = connection_of(task, scope)
         if connection not in SSH_CONNECTIONS and not (connection == "local" and is_controller):
-            raise Refusal("connection: %s runs it on another machine than SSH would: skip the task with skipTags, or "
-                          "set ansible_connection: local in vars if this host is meant" % connection)
+            raise SkippableRefusal("connection: %s runs it on another machine than SSH would" % connection,
+                                   "set ansible_connection: local in vars if this host is meant")
 
     def inventory_variables(self, host):
         """Returns the variables that the inventory has for a host, or None if they need a Vault file of other hosts."""
@@ -417,8 +416,9 @@ class Rules:
         is_listed = bool(values) or name in ("ansible_host", "ansible_port")
         if not is_listed or name == "ansible_facts" or name in future or any(value is UNKNOWN for value in values):
             other = next((host.name for host in hosts if host.name != HOST), None) or scope.pattern_of(keys[0])
-            raise Refusal("it reads %s of %s through hostvars, which has no facts or results of other hosts: put the "
-                          "value into the inventory" % ("variables" if "*" in name else name, other))
+            raise SkippableRefusal("it reads %s of %s through hostvars, which has no facts or results of other hosts"
+                                   % ("variables" if "*" in name else name, other),
+                                   "make it read an inventory variable by name")
 
     def check_lookup(self, play, scope, plugin, terms, seen, owner=None):
         name = plugin.rsplit(".", 1)[-1]

@@ -20,7 +20,11 @@ class Refusal(BaseException):
 
 
 class SkippableRefusal(Refusal):
-    """A refusal whose remedy is skipTags, so its report lists the tags."""
+    """A refusal that skipping the task avoids. muster_remedy says how. alternative is a remedy that keeps the task."""
+
+    def __init__(self, reason, alternative=None):
+        super().__init__(reason)
+        self.alternative = alternative
 
 
 def emit(event):
