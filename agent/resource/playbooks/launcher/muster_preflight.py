@@ -19,10 +19,10 @@ from ansible.playbook.helpers import load_list_of_blocks
 
 from muster_jinja import UNKNOWN, Scope, as_list, condition_as_code, is_code, leaves_of, trust
 from muster_remedy import explain
-from muster_rules import (CONTROLLER_MODULES, SSH_CONNECTIONS, connection_of, find_files, groups_of, loop_variable,
-                          may_match, new_groups, possible_iterations, read_files, source_files)
+from muster_rules import (CONTROLLER_MODULES, SSH_CONNECTIONS, connection_of, find_files, groups_of, may_match,
+                          new_groups, possible_iterations, read_files, source_files)
 from muster_run import (CONTROLLER_NAMES, HOST, Refusal, SkippableRefusal, ancestors_of, is_controller_only, is_handler,
-                        module_of, source_of, tasks_in)
+                        loop_variable, module_of, source_of, tasks_in)
 from muster_vault import MissingSecret
 
 # No playbook changes these facts. They select the tasks for this host's system.

@@ -23,7 +23,7 @@ def explain(refusal, subject, notifiers=()):
 
 
 def skipping_tags(task):
-    """Returns the tags that skip a task, from the narrowest to the widest.
+    """Returns the tags that skip a task, its own before those around it.
 
     A task doesn't inherit the tags of a dynamic include, but is skipped with that include.
     """
@@ -39,9 +39,15 @@ def skipping_tags(task):
 
 def task_advice(task):
     tags = skipping_tags(task)
-    advice = "add %s to skipTags" % " or ".join(tags) if tags else "tag it and add that tag to skipTags"
+    if len(tags) > 1:
+        advice = "add one of its tags (%s) to skipTags" % ", ".join(sorted(tags))
+    elif tags:
+        advice = "add %s to skipTags" % tags[0]
+    else:
+        advice = "tag it and add that tag to skipTags"
+
     if task.register:
-        advice += " (the tasks that read %s must be skipped too)" % task.register
+        advice += ", and also skip the tasks that read its result"
 
     return advice
 

@@ -16,7 +16,9 @@ from ansible.utils.helpers import pct_to_int
 import muster_vault
 from muster_jinja import (FILE_LOOKUPS, PURE_LOOKUPS, UNKNOWN, Scope, as_list, condition_as_code, group_key, is_name,
                           leaves_of, trust, without_filters)
-from muster_run import CONTROLLER_NAMES, HOST, JOB, SCRATCH, TREE, Refusal, SkippableRefusal, is_below, module_of
+from muster_reads import TREE_READERS, TreeResults, check_read, loops_over
+from muster_run import (CONTROLLER_NAMES, HOST, JOB, SCRATCH, TREE, Refusal, SkippableRefusal, is_below, loop_variable,
+                        module_of)
 
 SSH_CONNECTIONS = ("ssh", "smart", "paramiko", "paramiko_ssh")
 PLAY_HOST_VARIABLES = ("ansible_play_hosts", "ansible_play_hosts_all", "ansible_play_batch", "play_hosts")
@@ -132,10 +134,6 @@ def check_password(term, search_path, owner):
                       % (file, override_advice(owner)))
 
 
-def loop_variable(task):
-    return getattr(task.loop_control, "loop_var", None) or "item"
-
-
 def iterations(task, scope):
     """Returns a scope for each item of a task's loop, or one in which the item is unknown."""
     if task.loop is None:
@@ -164,6 +162,14 @@ def possible_iterations(task, scope):
 
 def connection_of(task, scope):
     return scope.pattern(scope.variables.get("ansible_connection") or task.connection).rsplit(".", 1)[-1]
+
+
+def check_reading_user(task, scope):
+    """Refuses to read the tree as another user than root, who alone has access to it."""
+    user = scope.pattern(scope.variables.get("ansible_become_user") or task.become_user or "root")
+    if user != "root" and is_true(scope.evaluate(scope.variables.get("ansible_become", task.become))):
+        raise SkippableRefusal("it reads the controller's files as %s" % user,
+                               "set ansible_become: false in the task's vars")
 
 
 def first_found(task, scope, terms):
@@ -208,6 +214,7 @@ class Rules:
         self.partial_groups = set(partial_groups)
         self.assigned = set()  # the variables that tasks set
         self.known_hosts = {}
+        self.tree_results = TreeResults()
         self.inventory_variables(inventory.get_host(HOST))  # remember them before the host has any facts
 
     def is_controller(self, name):
@@ -247,7 +254,10 @@ class Rules:
     def check_task(self, play, task, scope, is_own=True):
         """Returns the scopes of the iterations that may run. is_own is false in a play for localhost."""
         module = module_of(task)
-        if scope.with_variable(loop_variable(task), UNKNOWN).is_false(task.when):
+        any_iteration = scope.with_variable(loop_variable(task), UNKNOWN)
+        reads_tree = is_own and self.reads_controller(play, task, any_iteration)
+        self.tree_results.enter(task, reads_tree)
+        if any_iteration.is_false(task.when):
             # On a controller, the first host's condition would decide for all.
             if self.runs_once(play, task, scope) and self.differs_by_host(play, scope, task.when):
                 self.check_keywords(play, task, scope)
@@ -260,16 +270,32 @@ class Rules:
         self.check_loop(play, task, scope)
         scopes = possible_iterations(task, scope)
         for iteration in scopes:
-            self.check_keywords(play, task, iteration)
-            if is_own and (module not in CONTROLLER_MODULES or task.delegate_facts):
+            if reads_tree:
+                check_reading_user(task, iteration)
+                check_read(task, iteration)
+            elif is_own and (module not in CONTROLLER_MODULES or task.delegate_facts):
                 self.check_target(play, task, iteration)
 
+            self.check_keywords(play, task, iteration)
             self.check_inputs(play, task, iteration)
             if module == "group_by" and len(self.inventory.hosts) > 1:
                 self.partial_groups.update(new_groups(task, iteration))
 
         self.note_assignments(task)
         return scopes
+
+    def reads_controller(self, play, task, scope):
+        """Reports whether a task only reads files on the controller, for which this host's tree may stand in."""
+        if module_of(task) not in TREE_READERS or self.is_controller(HOST):
+            return False
+
+        target = scope.pattern(task.delegate_to or HOST)
+        if target not in CONTROLLER_NAMES:
+            return False
+
+        # An inventory or a variable may make Ansible reach localhost over SSH.
+        variables = self.variable_manager.get_vars(play=play, host=self.inventory.get_host(target))
+        return {**variables, **task.get_vars()}.get("ansible_connection") == "local"
 
     def note_assignments(self, task):
         self.assigned.update(task.args if module_of(task) == "set_fact" else [], as_list(task.register))
@@ -281,7 +307,11 @@ class Rules:
             terms = [scope.pattern(term) for term in leaves_of(task.loop if terms is UNKNOWN else terms)]
             self.check_lookup(play, scope, task.loop_with, terms, set())
 
-        self.check_code(play, scope, task.loop)
+        # The items of a result are checked where the task uses them.
+        if loops_over(task, self.tree_results.visible):
+            self.check_references(play, scope, task.loop, set())
+        else:
+            self.check_code(play, scope, task.loop)
 
     def check_inputs(self, play, task, scope):
         """Checks the code and the files that one iteration of a task reads."""
@@ -363,7 +393,10 @@ class Rules:
 
     def check_code(self, play, scope, value, seen=None):
         """Refuses Jinja code that reads something from the controller or from another host."""
-        seen = set() if seen is None else seen
+        self.tree_results.check_code(scope, value)
+        self.check_references(play, scope, value, set() if seen is None else seen)
+
+    def check_references(self, play, scope, value, seen):
         for name, keys, owner in scope.references(value):
             if name == "lookup":
                 plugin, *terms = [scope.term_pattern(key) for key in keys]

@@ -53,6 +53,10 @@ def source_of(task):
     return str(task.get_path()).replace(TREE + "/", "")
 
 
+def loop_variable(task):
+    return getattr(task.loop_control, "loop_var", None) or "item"
+
+
 def is_handler(task):
     """Reports whether a task is a handler, or was included by one."""
     return hasattr(task, "listen")

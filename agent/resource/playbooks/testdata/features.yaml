@@ -23,8 +23,11 @@ refused:
     note: Use a play for one host, or `end_host`.
     cases: [run-once, run-once-hidden, end-play]
   - what: "`delegate_to`, `delegate_facts` or `local_action`, from this host or to it"
-    note: Use `skipTags`.
-    cases: [delegate-to-other, delegate-to-localhost, delegate-from-other-play, delegate-in-handler, local-action]
+    note: Use `skipTags`. Only tasks that [read the tree](ansible.md#tasks-that-read-the-tree) may be delegated to `localhost`.
+    cases: [delegate-to-other, delegate-to-localhost, delegate-from-other-play, delegate-in-handler, local-action, delegate-command]
+  - what: The owner, mode or times of a file on the controller
+    note: Specify the value in the task.
+    cases: [delegate-metadata]
   - what: A `connection` other than SSH, with its `cliconf`, `httpapi` and `netconf` plugins
     note: "If `local` means the host itself, set `ansible_connection: local` in `vars`."
     cases: [local-connection, local-connection-variable]
@@ -73,7 +76,7 @@ same:
   - what: >-
       `hosts`, `name`, `pre_tasks`, `roles`, `tasks`, `post_tasks`, `collections`, `action`, `args`, `tags`, `when`, `environment`,
       `module_defaults`, `no_log`, `diff` and `timeout`
-    cases: [role-dependencies, includes, tags, environment, end-host]
+    cases: [role-dependencies, includes, tags, nested-templates, environment, end-host]
   - what: "`block`, `rescue`, `always`, `ignore_errors`, `failed_when`, `changed_when`, `register` and `check_mode`"
     cases: [blocks, command-result, check-mode]
   - what: "`handlers`, `notify`, `listen` and `force_handlers`"
@@ -98,5 +101,7 @@ same:
     cases: [special-variables, connection-variables]
   - what: "`module`, `action`, `filter`, `test`, `vars` and `shell` plugins, and the project's own lookups and callbacks"
     cases: [plugin-modules, plugin-templating, plugin-callback, plugin-enabled-callback]
+  - what: "`stat`, `find` and `slurp` on `localhost`, if they [read the tree](ansible.md#tasks-that-read-the-tree)"
+    cases: [delegate-reads]
   - what: Vault files and inline values that the host was given
     cases: [vault-files, vault-inline, vault-environment, vault-rotation]
