@@ -73,13 +73,12 @@ func TestTagsSeeTheVariablesOfTheirInclude(t *testing.T) {
 }
 
 func TestCodeInTheTermsOfALookupIsEvaluated(t *testing.T) {
-	const password = `
-- copy: {content: "{{ lookup('password', 'pw/{{ domain | lower }}/my db length=9') }}", dest: "{{ d }}/password"}
-  vars: {domain: Shop}`
+	const password = `- {template: {src: password.j2, dest: "{{ d }}/password"}, vars: {domain: Shop}}`
 	p := newFleet(t, leaveTrace+password+`
 - {command: "id {{ lookup('file', '{{ top }}/hostname') }}", vars: {top: /etc}}
 - {command: "id {{ lookup('list', '{{ home }}') }}", vars: {home: "{{ lookup('env', 'HOME') }}"}}
 - {command: "id {{ lookup('password', 'pw/{{ ansible_fqdn }}') }}"}`)
+	p.files["roles/demo/templates/password.j2"] = "{{ lookup('password', 'pw/{{ domain | lower }}/my db length=9') }}"
 	p.expectRefusal("add pw/shop/my db to", "reads /etc/hostname", "set home in the playbook's vars", "pw/* is unknown")
 
 	p.files["roles/demo/tasks/main.yml"] = password

@@ -122,14 +122,14 @@ def override_advice(owner):
     return "set %s in the playbook's vars" % owner if owner else "replace the lookup with a variable"
 
 
-def check_password(term, search_path, owner):
+def check_password(term, playbook_directory, owner):
     """Refuses a password lookup, unless the tree has its file."""
     file = re.split(r" +\w+=", term)[0]
     if "*" in file:
         raise Refusal("the name of the password file %s is unknown before the run: put the name into an inventory "
                       "variable, or %s" % (file, override_advice(owner)))
 
-    if file != "/dev/null" and not find_files(file, "", search_path[-1:]):
+    if file != "/dev/null" and not find_files(file, "", [playbook_directory]):
         raise Refusal("the password lookup would generate another password on each host: add %s to the tree, or %s"
                       % (file, override_advice(owner)))
 
@@ -469,6 +469,6 @@ class Rules:
                     self.check_templates(play, scope, contents, seen)
         elif name == "password":
             for term in terms:
-                check_password(term, search_path, owner)
+                check_password(term, scope.loader.get_basedir(), owner)
         elif name not in PURE_LOOKUPS and name not in ("url", "dig", "random_choice", "random_string"):
             raise Refusal("the lookup %s reads from the controller: %s" % (plugin, override_advice(owner)))
