@@ -210,7 +210,7 @@ func (c *caseRun) cleanUp() {
 		return
 	}
 
-	c.local("site/muster.yaml", fmt.Sprintf("site: differential\nenvironments: {%s: {}}\n", c.site.Env))
+	c.local("site/muster.yaml", fmt.Sprintf("site: differential\nroles: {}\nenvironments: {%s: {}}\n", c.site.Env))
 	c.muster("apply", "site", "--yes")
 }
 
