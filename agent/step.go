@@ -156,8 +156,11 @@ func (ex *execution) prepareApply(
 	// Only a service that was already running needs a restart, and after the apply that can no longer be seen.
 	if needsRestart || len(s.Restart) > 0 || ex.hasServiceHandler(s) {
 		state, err := call.read(ctx, s.Resource)
-		note.Running = err == nil && state["running"] == true
 		note.Starts = err == nil && state["running"] == false && declaresRunning(s.Want)
+
+		// Applying leaves a service that waits for its socket alone, so it takes a restart to try its new files.
+		staysIdle := note.Starts && state["idle"] == true && !note.Changes
+		note.Running = staysIdle || (err == nil && state["running"] == true)
 	}
 
 	ex.guard(ctx, func(ctx context.Context) { ex.owned.BeforeApply(ctx, s.num) })

@@ -289,7 +289,7 @@ func (ex *execution) listServices(ctx context.Context, v *verdict) health.Servic
 			declared[unit] = ex.expectationAfter(s, unit, declared[unit], service)
 			v.steps[unit] = s.num
 
-			// A service that waits for its socket is not restarted for its new files, but its check starts it.
+			// A service that waits for a trigger may not be restarted for its new files, but its check can start it.
 			isNew := ex.newChecks[s.num] || (service.Check != nil && ex.dependencyChanged(s))
 			isStarted[unit] = isStarted[unit] || isNew || ex.hasStarted(s, unit)
 		}

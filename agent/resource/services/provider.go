@@ -35,6 +35,7 @@ type status struct {
 	startsWithoutPackage bool // it stays enabled when its package is removed
 	oneshot              bool // it does its work and ends
 	triggered            bool // an active socket, timer or path starts it
+	idle                 bool // it is a daemon that waits for the first client of its socket
 	details              resource.State
 }
 

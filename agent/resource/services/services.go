@@ -121,6 +121,10 @@ func (c *Type) Read(ctx context.Context, id string) (resource.State, error) {
 		state["oneshot"] = true
 	}
 
+	if s.idle {
+		state["idle"] = true
+	}
+
 	maps.Copy(state, s.details)
 	return state, nil
 }
@@ -184,6 +188,7 @@ func (c *Type) IsBootingOrStopping(ctx context.Context) bool {
 // action is a parsed verb of Act, with its arguments.
 type action struct {
 	reload, onlyRunning bool
+	mustRun             bool          // the service is declared as running
 	startTimeout        time.Duration // 0 leaves it to the service manager
 }
 
@@ -194,10 +199,13 @@ func parseAction(a resource.Action) (action, error) {
 	}
 
 	switch a.Verb {
-	case Restart, TryRestart:
-		return action{onlyRunning: a.Verb == TryRestart, startTimeout: args.Timeout()}, nil
-	case Reload, TryReload:
-		return action{reload: true, onlyRunning: a.Verb == TryReload, startTimeout: args.Timeout()}, nil
+	case Restart, TryRestart, Reload, TryReload:
+		return action{
+			reload:       a.Verb == Reload || a.Verb == TryReload,
+			onlyRunning:  a.Verb == TryRestart || a.Verb == TryReload,
+			mustRun:      args.mustRun(),
+			startTimeout: args.Timeout(),
+		}, nil
 	}
 
 	return action{}, fmt.Errorf("the action %q is not known; a service knows %q, %q, %q and %q",

@@ -44,6 +44,7 @@ func (s systemd) read(ctx context.Context, id string) (status, error) {
 		failed:               u.active == "failed",
 		startsWithoutPackage: u.file == "enabled",
 		triggered:            u.triggered,
+		idle:                 u.isIdle(),
 		oneshot:              u.oneshot,
 		details:              resource.State{"state": u.active + "/" + u.sub, "unitFileState": u.file},
 	}, err
@@ -122,7 +123,7 @@ func (s systemd) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 
 // start starts a unit, and completes the difference that apply returns.
 func (s systemd) start(ctx context.Context, b *bus, u unit, diff resource.Diff) (resource.Diff, error) {
-	if err := b.job(ctx, "StartUnit", u.id); err != nil {
+	if err := s.activate(ctx, b, "StartUnit", u); err != nil {
 		return diff, err
 	}
 
@@ -177,7 +178,7 @@ func (u unit) checkUsable(name string) error {
 }
 
 // act restarts or reloads a unit and waits for the result. It first makes systemd reread changed unit files. With
-// a.onlyRunning it leaves a stopped unit alone.
+// a.onlyRunning it leaves a stopped unit alone, unless that is idle and declared as running.
 func (s systemd) act(ctx context.Context, id string, a action) error {
 	name := unitName(id)
 	method := "RestartUnit"
@@ -197,7 +198,9 @@ func (s systemd) act(ctx context.Context, id string, a action) error {
 		return err
 	}
 
-	if a.onlyRunning && u.exists() && u.stopped() {
+	// Otherwise the first client would be the one to find out whether the new files work.
+	needsStart := a.mustRun && u.isIdle()
+	if a.onlyRunning && u.exists() && u.stopped() && !needsStart {
 		return nil
 	}
 
@@ -206,7 +209,7 @@ func (s systemd) act(ctx context.Context, id string, a action) error {
 	}
 
 	conn.startTimeout = a.startTimeout
-	return conn.job(ctx, method, u.id)
+	return s.activate(ctx, conn, method, u)
 }
 
 // done reports whether an interrupted action has taken effect. systemd finishes a job even if its client has died, so

@@ -37,10 +37,15 @@ type unit struct {
 	restartDelay     time.Duration
 	startDuration    time.Duration
 	triggers         []string // the sockets, timers and paths that start it
+	activates        []string // the units that it starts as their trigger
+	dependents       []string // the units that stop and restart with it
+	accepts          bool     // it is a socket that starts an instance for each connection
+	refusesStart     bool     // only other units may start it
 
 	// Set by systemd.inspect:
-	triggered   bool    // a trigger is active
-	alsoEnabled meaning // of the units in Also=
+	triggered   bool     // a trigger is active
+	sockets     []string // the active ones among its triggers
+	alsoEnabled meaning  // of the units in Also=
 }
 
 func (u unit) exists() bool { return u.load != "not-found" }
@@ -105,6 +110,11 @@ func (u *unit) read(p map[string]dbus.Variant) {
 	u.wanted = len(value[[]string](p, "WantedBy"))+len(value[[]string](p, "RequiredBy")) > 0
 	u.oneshot = value[string](p, "Type") == "oneshot" && !value[bool](p, "RemainAfterExit")
 	u.triggers = value[[]string](p, "TriggeredBy")
+	u.activates = value[[]string](p, "Triggers")
+	u.dependents = slices.Concat(
+		value[[]string](p, "RequiredBy"), value[[]string](p, "BoundBy"), value[[]string](p, "ConsistsOf"))
+	u.accepts = value[bool](p, "Accept")
+	u.refusesStart = value[bool](p, "RefuseManualStart")
 	u.restarts = value[uint32](p, "NRestarts")
 	u.restartDelay = time.Duration(value[uint64](p, "RestartUSec")) * time.Microsecond
 
@@ -149,6 +159,9 @@ func (s systemd) inspect(ctx context.Context, b *bus, name string) (unit, error)
 		}
 
 		u.triggered = u.triggered || (trigger.isActive() && u.load == "loaded")
+		if trigger.isActive() && trigger.isServiceSocket() {
+			u.sockets = append(u.sockets, trigger.id)
+		}
 	}
 
 	// systemd may have forgotten the run, so check the agent's own record.
