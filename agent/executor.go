@@ -515,6 +515,7 @@ func (ex *execution) finish(ctx context.Context, resumeChecks func(i int, check 
 
 	// Until here, a step with a broken service had to count as applied, or the agent would bring back the old version.
 	ex.markUnhealthy(v)
+	ex.addLogWarnings(v)
 	if err := ex.reportDrift(ctx); err != nil {
 		return err
 	}

@@ -9,8 +9,10 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -244,10 +246,11 @@ func (l *Local) RecoverRisky(ctx context.Context) (report string, err error) {
 	return l.a.risky.Open(next.Order.ID, "", nil).Report, nil
 }
 
-// Conclusion is the outcome of a catalog as a whole. It is zero if the change stays and the services work.
+// Conclusion is the outcome of a catalog as a whole. Its strings may contain secrets.
 type Conclusion struct {
-	Undone    string // the report of a rollback
-	Unhealthy string // why the services don't work, if the change stays anyway
+	Undone    string   // the report of a rollback
+	Unhealthy string   // why the services don't work, if the change stays anyway
+	Warnings  []string // the errors that working services have logged
 }
 
 // Conclude waits for the services that the steps have touched, and for the checks of risky steps. It reverts the change
@@ -263,7 +266,12 @@ func (l *Local) Conclude(ctx context.Context) (Conclusion, error) {
 		return Conclusion{Undone: l.ex.results[l.ex.trial.Step].Error}, nil
 	}
 
-	return Conclusion{Unhealthy: l.ex.unhealthyReason(v)}, nil
+	conclusion := Conclusion{Unhealthy: l.ex.unhealthyReason(v)}
+	for _, unit := range slices.Sorted(maps.Keys(v.loggedErrors)) {
+		conclusion.Warnings = append(conclusion.Warnings, l.ex.logWarning(v, unit))
+	}
+
+	return conclusion, nil
 }
 
 // Finish ends the catalog.

@@ -30,6 +30,8 @@ type verdict struct {
 	culprit  int            // the step that reports the problems
 	// keepReason says why the problems don't revert the order, or is "".
 	keepReason string
+	// loggedErrors has the errors in the logs of the touched units, if there are no problems.
+	loggedErrors map[string][]string
 }
 
 // mayTouchService reports whether a step may start, restart or reload a service. Any step that runs a program may.
@@ -269,6 +271,10 @@ func (ex *execution) judge(ctx context.Context) (v verdict, err error) {
 	ex.addRefusals(&v)
 	v.culprit = ex.culpritOf(v)
 	v.keepReason = ex.keepReason(v)
+	if len(v.problems) == 0 && !ex.isPatch() {
+		v.loggedErrors = m.LoggedErrors(ctx, v.touched)
+	}
+
 	return v, nil
 }
 
@@ -573,7 +579,12 @@ func (ex *execution) quote(v verdict) (text string) {
 		text += strings.TrimRight("\n"+p.Output, "\n")
 	}
 
-	// The orchestrator masks the current secrets, but no longer knows the ones that the order replaces.
+	return ex.maskSecrets(v, text)
+}
+
+// maskSecrets masks the secrets of a verdict's units in their output. The orchestrator masks the current secrets, but
+// no longer knows the ones that the order replaces.
+func (ex *execution) maskSecrets(v verdict, text string) string {
 	for _, num := range v.steps {
 		s := ex.steps[num]
 		_, current := resourcetype.CutSecrets(s.Want)

@@ -33,6 +33,10 @@ type timeline struct {
 
 func (*timeline) Log(context.Context, string, time.Time) []string { return nil }
 
+func (*timeline) Errors(context.Context, string, time.Time) []string { return nil }
+
+func (*timeline) HasOnlyExited(context.Context, string, time.Time) bool { return false }
+
 func (l *timeline) Units(_ context.Context, names []string) ([]Unit, error) {
 	if len(names) == 0 {
 		return nil, nil
@@ -173,6 +177,39 @@ func TestTouchedUnitsDependOnTheirStateBeforeTheChange(t *testing.T) {
 			got := [3]bool{counts(Services{web: {MustRun: true}}, false), counts(nil, false), counts(nil, true)}
 			if got != [3]bool{c.declared, c.undeclared, c.patch} {
 				t.Errorf("%s: counts if declared, if undeclared, and for a patch: %v", name, got)
+			}
+		})
+	}
+}
+
+func TestActiveUnitWithoutAProcessFailsOnlyIfItHasLostItsDaemon(t *testing.T) {
+	t.Parallel()
+	const exited = enabled + "ActiveState=active SubState=exited"
+	for name, c := range map[string]struct {
+		before, after string
+		check         func(context.Context) error
+		problems      int
+	}{
+		"daemon":           {running, exited, nil, 1},
+		"never had one":    {exited, exited, nil, 0},
+		"now a job":        {running, exited + " Type=oneshot", nil, 0},
+		"passes its check": {running, exited, func(context.Context) error { return nil }, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := play(t, "", phase{-99, c.before}, phase{1, c.after})
+			services := Services{web: {MustRun: true, Check: c.check}}
+			for attempt := range 2 {
+				if err := m.Begin(t.Context(), services); err != nil {
+					t.Fatal(err)
+				}
+
+				<-time.After(time.Second)
+				problems, err := m.Wait(t.Context(), services)
+				if err != nil || len(problems) != c.problems {
+					t.Errorf("%s: attempt %d has the problems %v, %v", name, attempt, problems, err)
+				}
+
+				m.End("shop", services, problems)
 			}
 		})
 	}

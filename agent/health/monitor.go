@@ -51,6 +51,7 @@ type record struct {
 type breakage struct {
 	Owner      string `json:"owner"`
 	WasRunning bool   `json:"wasRunning,omitempty"`
+	HadProcess bool   `json:"hadProcess,omitempty"`
 	ByReboot   bool   `json:"byReboot,omitempty"`
 }
 
@@ -150,14 +151,20 @@ func (m *Monitor) Worked(unit string) bool {
 	return u.works() || (u.State == "inactive" && u.HasTrigger)
 }
 
-// wasRunning reports whether a unit ran before the change, or before an earlier attempt that has broken it.
-func (m *Monitor) wasRunning(unit string) bool {
+// WasRunning reports whether a unit ran before the change, or before an earlier attempt that has broken it.
+func (m *Monitor) WasRunning(unit string) bool {
 	r := m.load()
 	return r.Before[unit].works() || r.Broken[unit].WasRunning
 }
 
+// hadProcess is like WasRunning, but is false for a unit that was active without a process.
+func (m *Monitor) hadProcess(unit string) bool {
+	r := m.load()
+	return r.Before[unit].hasProcess() || r.Broken[unit].HadProcess
+}
+
 // Touched returns the units that were started, restarted or reloaded since Begin, by whatever means. A unit that is not
-// declared counts only if it worked before, and only with isPatch if it was just stopped.
+// declared counts only if it worked before, and only with isPatch if it was just stopped or has crashed by itself.
 func (m *Monitor) Touched(ctx context.Context, declared Services, isPatch bool) (Services, error) {
 	touched := Services{}
 	before := m.load().Before
@@ -165,6 +172,7 @@ func (m *Monitor) Touched(ctx context.Context, declared Services, isPatch bool) 
 		return touched, nil
 	}
 
+	now := time.Now()
 	units, err := m.listUnits(ctx, declared)
 	for _, u := range units {
 		old := before[u.Name]
@@ -174,17 +182,48 @@ func (m *Monitor) Touched(ctx context.Context, declared Services, isPatch bool) 
 			continue
 		}
 
-		// A script or a playbook may have stopped the unit on purpose.
-		wasOnlyStopped := !u.isUp() && u.Started == old.Started
 		mayRecycle := old.Uptime < MinUptime && u.exits() > old.Restarts // it has never been seen to stay up
 		worked := old.works() && !mayRecycle
 		isExpected := service.MustRun && !isPatch
-		if isExpected || (worked && (isPatch || !wasOnlyStopped)) {
+		if isExpected || (worked && (isPatch || m.wasRestarted(ctx, old, u, now))) {
 			touched[u.Name] = service
 		}
 	}
 
 	return touched, err
+}
+
+// wasRestarted reports whether somebody has restarted or reloaded a unit whose state has changed from old to u.
+// now is the time at which u was read.
+func (m *Monitor) wasRestarted(ctx context.Context, old, u Unit, now time.Time) bool {
+	// A script or a playbook may have stopped the unit on purpose.
+	if (!u.isUp() || u.hasExited()) && u.Started == old.Started {
+		return false
+	}
+
+	// The state is the same whether or not a requested restart came before the automatic ones.
+	return u.exits() <= old.Restarts || !m.manager.HasOnlyExited(ctx, u.Name, now.Add(-u.elapsedSince(old)))
+}
+
+// LoggedErrors returns, by unit, the errors that the present runs of some services have logged since Begin. They may
+// contain secrets.
+func (m *Monitor) LoggedErrors(ctx context.Context, services Services) map[string][]string {
+	logged := map[string][]string{}
+	now := time.Now()
+	units, _ := m.manager.Units(ctx, slices.Sorted(maps.Keys(services))) // Wait returns the error
+	for _, u := range units {
+		// A container, which has its own Log, sends all of its standard error with the priority of an error.
+		if services[u.Name].Log != nil || u.Started == 0 {
+			continue
+		}
+
+		period := min(u.Uptime, u.elapsedSince(m.load().Before[u.Name]))
+		if lines := m.manager.Errors(ctx, u.Name, now.Add(-period)); len(lines) > 0 {
+			logged[u.Name] = lines
+		}
+	}
+
+	return logged
 }
 
 // BrokenBy returns the units that a change of one of the owners has left broken. An owner is what End has received.
@@ -226,6 +265,7 @@ func (m *Monitor) End(owner string, judged Services, problems []Problem) {
 		m.record.Broken[p.Unit] = breakage{
 			Owner:      owner,
 			WasRunning: m.record.Before[p.Unit].works() || old[p.Unit].WasRunning,
+			HadProcess: m.record.Before[p.Unit].hasProcess() || old[p.Unit].HadProcess,
 			ByReboot:   hasRebooted || old[p.Unit].ByReboot,
 		}
 	}

@@ -49,6 +49,20 @@ func (u Unit) isScheduled() bool { return u.isOneshot && u.HasTrigger }
 
 func (u Unit) isUp() bool { return u.State == "active" || u.State == "reloading" }
 
+func (u Unit) hasProcess() bool {
+	return u.SubState == "running" && !strings.HasSuffix(u.Name, ".socket")
+}
+
+// hasExited reports whether systemd keeps a service active without a process, although it is not a job.
+func (u Unit) hasExited() bool {
+	return u.SubState == "exited" && strings.HasSuffix(u.Name, ".service") && !u.IsJob() && !u.hasJob
+}
+
+// elapsedSince returns the time between reading an earlier state of the unit and this one.
+func (u Unit) elapsedSince(old Unit) time.Duration {
+	return time.Duration(u.Changed-old.Changed)*time.Microsecond + u.Age - old.Age
+}
+
 // isBusy reports whether the unit is on its way to another state.
 func (u Unit) isBusy() bool {
 	return u.hasJob || !slices.Contains([]string{"active", "inactive", "failed"}, u.State)

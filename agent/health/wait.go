@@ -34,6 +34,11 @@ type Manager interface {
 	Units(ctx context.Context, names []string) ([]Unit, error)
 	// Log returns the last lines that a unit has printed after a time.
 	Log(ctx context.Context, unit string, since time.Time) []string
+	// Errors returns the first lines that a unit has logged as errors after a time.
+	Errors(ctx context.Context, unit string, since time.Time) []string
+	// HasOnlyExited reports whether a unit is known to have exited after a time, although nobody has asked the manager
+	// to stop, restart or reload it.
+	HasOnlyExited(ctx context.Context, unit string, since time.Time) bool
 }
 
 // Declarer is a resource type whose resources run services.
@@ -194,8 +199,13 @@ func (o *observation) judge(ctx context.Context, u Unit) (isFinal bool) {
 	}
 
 	// A condition may keep a service from starting, but a change must not take a service down that way.
-	if u.isSkipped && o.MustRun && !u.IsJob() && o.monitor.wasRunning(u.Name) {
+	if u.isSkipped && o.MustRun && !u.IsJob() && o.monitor.WasRunning(u.Name) {
 		o.problem = "has stopped, because a condition of its unit is no longer met"
+		return true
+	}
+
+	if o.hasLostDaemon(u) {
+		o.problem = "has no process anymore"
 		return true
 	}
 
@@ -221,6 +231,13 @@ func (o *observation) judge(ctx context.Context, u Unit) (isFinal bool) {
 	return o.hasStayedUp(u) && o.judgeCheck(ctx, u)
 }
 
+// hasLostDaemon reports whether a unit is still active although its daemon is gone, as the unit of an init script is.
+// If the unit has a check, that decides, because the new version may need no daemon.
+func (o *observation) hasLostDaemon(u Unit) bool {
+	isExpected := (o.MustRun || u.startsAtBoot) && o.Check == nil
+	return isExpected && u.hasExited() && o.monitor.hadProcess(u.Name)
+}
+
 func (o *observation) hasCrashedTooOften(u Unit) bool {
 	allowed := 0
 	patience := MinUptime // the delay before a restart may be long, and the service is down meanwhile
@@ -241,8 +258,7 @@ func (o *observation) hasStayedUp(u Unit) bool {
 		o.hasPassed = false
 	}
 
-	hasProcess := u.SubState == "running" && !strings.HasSuffix(u.Name, ".socket")
-	if !o.mustStayUp || !hasProcess {
+	if !o.mustStayUp || !u.hasProcess() {
 		return true
 	}
 

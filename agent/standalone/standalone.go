@@ -285,6 +285,10 @@ func (r *run) conclude(ctx context.Context) error {
 		fmt.Fprintln(r.Stdout, r.mask(outcome.Unhealthy))
 	}
 
+	for _, warning := range outcome.Warnings {
+		fmt.Fprintln(r.Stdout, r.mask(warning))
+	}
+
 	return errors.Join(err, r.noteUndone("The change", outcome.Undone))
 }
 

@@ -21,6 +21,9 @@ const (
 
 // The IDs of systemd's own messages, from sd-messages.h.
 const (
+	messageUnitStopping     = "de5b426a63be47a7b6ac3eaac82e2f6f"
+	messageUnitReloading    = "d34d037fff1847e6ae669a370e705725"
+	messageUnitSucceeded    = "7ad2d189f7e94e70a38c781354912448"
 	messageUnitFailed       = "d9b373ed55a64feb8242e02dbe79a49c"
 	messageRestartScheduled = "5eb03494b6584870a536b337290809b3"
 )
@@ -47,6 +50,37 @@ func (e journalEntry) text() string {
 // lastLines returns the last lines that a unit logged before it failed. It ignores entries from before since.
 // Lines are not shortened, because the server can mask a secret only if it is complete.
 func lastLines(ctx context.Context, machine System, unit string, since time.Time) []string {
+	return linesBeforeExit(readJournal(ctx, machine, since, "--unit="+unit))
+}
+
+// Errors implements health.Manager.
+func (c *Type) Errors(ctx context.Context, unit string, since time.Time) (lines []string) {
+	for _, entry := range slices.Backward(parseJournal(readJournal(ctx, c.sys, since, "--unit="+unit, "--priority=err"))) {
+		// systemd's own errors are about failures, which the unit's state shows if they last.
+		if entry.PID != "1" && len(lines) < shownLines {
+			lines = append(lines, entry.text())
+		}
+	}
+
+	return lines
+}
+
+// HasOnlyExited implements health.Manager.
+func (c *Type) HasOnlyExited(ctx context.Context, unit string, since time.Time) (hasExited bool) {
+	for _, entry := range parseJournal(readJournal(ctx, c.sys, since, "_PID=1", "UNIT="+unit)) {
+		switch entry.ID {
+		case messageUnitStopping, messageUnitReloading:
+			return false
+		case messageUnitSucceeded, messageUnitFailed, messageRestartScheduled:
+			hasExited = true
+		}
+	}
+
+	return hasExited
+}
+
+// readJournal returns the entries after a time that match journalctl's filters, as JSON and newest first.
+func readJournal(ctx context.Context, machine System, since time.Time, filters ...string) string {
 	ctx, cancel := context.WithTimeout(ctx, journalTimeout)
 	defer cancel()
 
@@ -56,12 +90,25 @@ func lastLines(ctx context.Context, machine System, unit string, since time.Time
 	// With --since but without --reverse, some versions of journalctl return the first lines instead of the last.
 	argv := []string{
 		"journalctl", "--quiet", "--no-pager", "--all", "--output=json", "--output-fields=MESSAGE,MESSAGE_ID,_PID",
-		"--reverse", "--lines=" + strconv.Itoa(journalEntries), "--unit=" + unit,
+		"--reverse", "--lines=" + strconv.Itoa(journalEntries),
 		fmt.Sprintf("--since=@%d.%06d", since.Unix(), since.Nanosecond()/1000),
 	}
 
+	argv = append(argv, filters...)
 	result, _ := machine.Run(ctx, sys.Command{Argv: argv, Limit: journalBytes}) // the machine may have no journal
-	return linesBeforeExit(result.Stdout)
+	return result.Stdout
+}
+
+// parseJournal decodes journalctl's JSON. It skips a line that the limit has cut.
+func parseJournal(output string) (entries []journalEntry) {
+	for line := range strings.Lines(output) {
+		var entry journalEntry
+		if json.Unmarshal([]byte(line), &entry) == nil {
+			entries = append(entries, entry)
+		}
+	}
+
+	return entries
 }
 
 // linesBeforeExit returns the last lines of a unit's latest failed run, oldest first. output is journalctl's JSON,
@@ -92,12 +139,7 @@ func linesBeforeExit(output string) []string {
 // returns the oldest one.
 func failedRun(output string) (run []journalEntry) {
 	hasFailed := false
-	for line := range strings.Lines(output) {
-		var entry journalEntry
-		if json.Unmarshal([]byte(line), &entry) != nil { // the limit has cut this line
-			continue
-		}
-
+	for _, entry := range parseJournal(output) {
 		switch {
 		case entry.ID != messageRestartScheduled:
 			hasFailed = hasFailed || entry.ID == messageUnitFailed

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
+	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -545,18 +546,19 @@ func (v Viewer) effects(row *model.RolloutHostRow) *model.HostEffects {
 	}
 
 	effects := &model.HostEffects{Tasks: []string{}}
-	var editNotes []string
+	var notes []string
 	for _, change := range changes {
 		if !v.See.Secrets(change.Secrets) {
 			return nil
 		}
 
 		for _, task := range lookup.WithTasks(v.State, change).Tasks {
+			notes = append(notes, logWarnings(task.Output)...)
 			if !task.Changed {
 				continue
 			}
 
-			editNotes = append(editNotes, task.Remarks.EditNote)
+			notes = append(notes, task.Remarks.EditNote)
 			description := plan.DescribeEffect(&task)
 			switch {
 			case slices.Contains(effects.Tasks, description):
@@ -568,12 +570,26 @@ func (v Viewer) effects(row *model.RolloutHostRow) *model.HostEffects {
 		}
 	}
 
-	// The copies of manual edits have their own limit, so that a long change doesn't hide them.
-	editNotes = slices.DeleteFunc(editNotes, func(note string) bool { return note == "" })
-	shown := min(len(editNotes), maxEffects)
-	effects.Tasks = append(effects.Tasks, editNotes[:shown]...)
-	effects.More += len(editNotes) - shown
+	// Warnings and the copies of manual edits have their own limit, so that a long change doesn't hide them.
+	notes = slices.DeleteFunc(notes, func(note string) bool { return note == "" })
+	shown := min(len(notes), maxEffects)
+	effects.Tasks = append(effects.Tasks, notes[:shown]...)
+	effects.More += len(notes) - shown
 	return effects
+}
+
+// maxWarning is the length in bytes to which a warning is cut among a host's effects.
+const maxWarning = 300
+
+// logWarnings returns the lines of a task's masked output that warn about errors in a service's log.
+func logWarnings(output string) (warnings []string) {
+	for line := range strings.SplitSeq(output, "\n") {
+		if strings.HasPrefix(line, wire.LogWarningPrefix) {
+			warnings = append(warnings, model.CutText(model.PlainText(line), maxWarning))
+		}
+	}
+
+	return warnings
 }
 
 // turnReason returns why a pending host has not started, if nothing else is in its way.
