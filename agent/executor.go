@@ -108,7 +108,6 @@ type execution struct {
 	failures int               // number of steps with an error
 	remarks  int               // number of releases that explained why their resource stays
 
-	isFirst   bool             // no earlier order has installed its applications
 	newChecks map[int]bool     // the steps that give a service another health check
 	unready   []health.Problem // of the container at which the order has stopped
 
@@ -153,7 +152,6 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, allowChecks fun
 	// If a step could cut the machine off or break a service, the order runs as a trial, which conclude keeps or reverts
 	// as a whole.
 	ex.findNewChecks()
-	ex.isFirst = ex.isFirstInstallation()
 	ex.openTrial(fmt.Sprint("change ", p.Order.ChangeNum))
 
 	// Keep the agent's own work from being named as the cause of drift.

@@ -31,6 +31,8 @@ type Local struct {
 	managed func() (map[string]string, error)
 	ex      *execution
 	pending bool // the journal has the order
+
+	needsTrial bool // the catalog may have to be reverted
 }
 
 // LocalOptions configures OpenLocal.
@@ -146,15 +148,16 @@ func WantOf(s wire.Step) json.RawMessage {
 }
 
 // Begin starts a catalog. Call Pass or Run for each step in turn, and then Conclude and Finish.
-func (l *Local) Begin(steps []wire.Step, isFirstInstallation bool) {
-	l.ex = &execution{a: l.a, steps: make([]step, len(steps)), isFirst: isFirstInstallation, isStandalone: true}
+func (l *Local) Begin(steps []wire.Step) {
+	l.ex = &execution{a: l.a, steps: make([]step, len(steps)), isStandalone: true}
 	for i, s := range steps {
 		s.Want = WantOf(s)
 		s.Content = ""
 		l.ex.steps[i] = step{Step: s, num: i}
 	}
 
-	if !l.ex.needsTrial() {
+	l.needsTrial = l.ex.needsTrial()
+	if !slices.ContainsFunc(l.ex.steps, step.isRisky) {
 		markUnjournaled(l.ex.steps)
 	}
 
@@ -191,7 +194,7 @@ func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
 	}
 
 	s := &l.ex.steps[len(l.ex.results)]
-	if !l.pending && !s.unjournaled {
+	if !l.pending && (!s.unjournaled || l.needsTrial) {
 		if err := l.accept(); err != nil {
 			return wire.StepResult{}, err
 		}

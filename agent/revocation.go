@@ -21,11 +21,16 @@ const (
 
 // isSkipped reports whether an earlier failure keeps step num from running.
 func (ex *execution) isSkipped(num int) bool {
-	if ex.stillRevokes && ex.steps[num].mayRevokeAccess() {
+	if !ex.failed || ex.steps == nil {
+		return ex.failed
+	}
+
+	s := ex.steps[num]
+	if ex.stillRevokes && s.mayRevokeAccess() {
 		return false
 	}
 
-	return ex.failed
+	return !ex.completesRiskyStep(s)
 }
 
 // mayRevokeAccess reports whether a step can take access away. That includes every step for keys and sudo rules: an

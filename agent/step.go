@@ -299,7 +299,7 @@ func (ex *execution) desiredDigest(s step) string {
 // first. note may be nil. If the agent dies during the step, the next run finds note in journal.Begun.
 func (ex *execution) begin(ctx context.Context, s step, note any) error {
 	if s.unjournaled {
-		return nil
+		return ex.recordForUndo(ctx, s)
 	}
 
 	if err := ex.recordServices(ctx, s); err != nil {

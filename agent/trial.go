@@ -43,8 +43,8 @@ func (a *Agent) recoverTrial(ctx context.Context) error {
 	return a.endCorrection(ctx, a.risky.Open(id, last.Title, nil), "")
 }
 
-// openTrial starts or resumes a trial if the order has risky steps, or may break a service that an earlier order has
-// installed. A trial reverts the whole order unless the machine still works afterward. See package risky.
+// openTrial starts or resumes a trial if the order has risky steps, or may break a service. A trial reverts the whole
+// order unless the machine still works afterward. See package risky.
 func (ex *execution) openTrial(title string) {
 	if ex.steps != nil && !ex.needsTrial() {
 		return
@@ -70,17 +70,8 @@ func (ex *execution) openTrial(title string) {
 func (s step) isRisky() bool { return s.Risky != nil }
 
 func (ex *execution) needsTrial() bool {
-	mayBreakService := ex.a.health != nil && !ex.isFirst && slices.ContainsFunc(ex.steps, step.mayTouchService)
+	mayBreakService := ex.a.health != nil && slices.ContainsFunc(ex.steps, step.mayTouchService)
 	return (mayBreakService && !ex.isPatch()) || slices.ContainsFunc(ex.steps, step.isRisky)
-}
-
-// isFirstInstallation reports whether the agent knows none of the order's applications and resources.
-func (ex *execution) isFirstInstallation() bool {
-	owners := ex.owners()
-	isKnown := slices.ContainsFunc(ex.steps, func(s step) bool { return ex.a.store.want(s.Type, s.Resource) != nil })
-	return !isKnown && !slices.ContainsFunc(ex.a.store.all(), func(x expectation) bool {
-		return owners[x.Origin.Application]
-	})
 }
 
 // dispatchGuarded wraps dispatchStep for two special cases. A step that stops the agent's own service is left for the
@@ -156,6 +147,8 @@ func (ex *execution) failure() risky.Rejection {
 		case r.Status == wire.StatusSkipped:
 			return risky.Rejection{Reason: risky.CanceledReason}
 		case r.Status == wire.StatusError && ex.canWaitForRetry(r.Step):
+			return risky.Rejection{}
+		case ex.steps != nil && !ex.hasUnfinishedRiskyStep():
 			return risky.Rejection{}
 		default:
 			return risky.Rejection{

@@ -34,13 +34,55 @@ func TestOnlyARetriedCommandAtTheEndOfItsApplicationSparesARiskyOrder(t *testing
 		command.Type = "commands"
 		command.Want = json.RawMessage(c.want)
 		command.Risky = c.risky
+		file := of("acme", wire.VerbApply)
+		file.Risky = &wire.Risky{}
 		ex := &execution{
-			steps:   []step{{Step: command}, {Step: c.skipped, num: 1}},
-			results: []wire.StepResult{{Status: wire.StatusError}, {Step: 1, Status: wire.StatusSkipped}},
+			steps: []step{{Step: file}, {Step: command, num: 1}, {Step: c.skipped, num: 2}},
+			results: []wire.StepResult{
+				{Status: wire.StatusOK, Changed: true},
+				{Step: 1, Status: wire.StatusError},
+				{Step: 2, Status: wire.StatusSkipped},
+			},
 		}
 
 		if reason := ex.failure().Reason; (reason == "") != c.isKept {
 			t.Errorf("%s: the reason to undo the order is %q", name, reason)
+		}
+	}
+}
+
+func TestRiskyStepIsCompletedAndKeptIfOnlyAnotherApplicationFails(t *testing.T) {
+	t.Parallel()
+	of := func(application string, s wire.Step) wire.Step {
+		s.Origin.Application = application
+		return s
+	}
+
+	riskyFile := of("web", notifying(apply("files", "/a", "1")))
+	riskyFile.Risky = &wire.Risky{Timeout: 3600}
+	failure := apply("files", "/broken", "1")
+	for name, c := range map[string]struct {
+		failed wire.Step
+		isKept bool
+	}{
+		"another application":          {of("shop", failure), true},
+		"its own application":          {of("web", failure), false},
+		"a file that its reload needs": {of("shop", notifying(failure)), false},
+	} {
+		ex := &execution{
+			steps:   []step{{Step: riskyFile}, {Step: c.failed, num: 1}, {Step: of("web", reloadIfNotified()), num: 2}},
+			results: []wire.StepResult{{Status: wire.StatusOK, Changed: true}, {Step: 1, Status: wire.StatusError}},
+			failed:  true,
+		}
+
+		reload := wire.StepResult{Step: 2, Status: wire.StatusOK}
+		if ex.isSkipped(reload.Step) {
+			reload.Status = wire.StatusSkipped
+		}
+
+		ex.record(reload)
+		if reason := ex.failure().Reason; (reason == "") != c.isKept || (reload.Status == wire.StatusOK) != c.isKept {
+			t.Errorf("%s: the reload is %s, and the reason to undo the order is %q", name, reload.Status, reason)
 		}
 	}
 }

@@ -423,11 +423,9 @@ func (ex *execution) keepReason(v verdict) string {
 		return "it may be migrating its data"
 	case ex.migrationReason() != "":
 		return ex.migrationReason()
-	case ex.trial == nil && ex.isFirst:
-		return "this is its first installation"
 	case ex.trial == nil || !ex.trial.IsOpen(), ex.isOneAction() && ex.trial.IsSafe:
 		return "this attempt has changed nothing"
-	case !hasOldVersion && len(ex.trial.Marks) == 0:
+	case !hasOldVersion && !ex.hasRiskyFailure(v):
 		return "it did not run before this change either"
 	}
 

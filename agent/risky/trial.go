@@ -196,10 +196,32 @@ func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.
 			return err
 		}
 
-		return atomicfile.WriteJSON(name, e)
+		return t.writeEntry(name, e)
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNotBegun, err)
+	}
+
+	return nil
+}
+
+// isVolatile reports whether the trial ends with its process, so that its steps need not wait for the disk. Nobody
+// resumes a standalone run, and without a risky step it has no guard.
+func (t *Trial) isVolatile() bool { return t.m.Standalone && t.IsSafe }
+
+func (t *Trial) writeEntry(name string, e entry) error {
+	if !t.isVolatile() {
+		return atomicfile.WriteJSON(name, e)
+	}
+
+	data, err := json.Marshal(e)
+	if err != nil {
+		return err
+	}
+
+	if err := os.WriteFile(name, data, 0o600); err != nil {
+		_ = os.Remove(name) // or a repetition would take the step for recorded
+		return err
 	}
 
 	return nil
@@ -276,6 +298,10 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 
 	exists, err := t.ledger.Snapshot(ctx, t.m.Types, s.Type, s.Resource, want)
 	e.Added = !exists
+	if t.isVolatile() {
+		return e, err
+	}
+
 	return e, errors.Join(err, t.ledger.Sync())
 }
 
@@ -353,6 +379,13 @@ func (t *Trial) Confirm(ctx context.Context, failure Rejection, reach func(conte
 func (t *Trial) End(ctx context.Context, rejection Rejection) error {
 	if !t.IsOpen() {
 		return nil
+	}
+
+	// The rollback reads the snapshots from the disk.
+	if rejection.Reason != "" && t.isVolatile() && t.ledger != nil {
+		if err := t.ledger.Sync(); err != nil {
+			return err
+		}
 	}
 
 	return t.decide(ctx, rejection, t.m.end)

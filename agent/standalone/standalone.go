@@ -234,7 +234,7 @@ func (r *run) execute(ctx context.Context, all []resource.Type) (err error) {
 		return err
 	}
 
-	r.executor.Begin(r.steps, !r.history.Installed)
+	r.executor.Begin(r.steps)
 	if err := r.runSteps(ctx); err != nil {
 		return err
 	}

@@ -221,7 +221,7 @@ func (c config) application(app string) object {
 		files = append(files, object{"path": "/" + file.path, "content": file.text, "notify": "run reload"})
 	}
 
-	// The agent rolls back a change that has a risky file if any of its steps fails.
+	// The agent rolls back a change that has a risky file if a step of the same application fails.
 	if c.get(app, "risky") != "" {
 		files[0]["risky"] = object{"timeout": 60}
 	}
