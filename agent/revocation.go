@@ -3,6 +3,7 @@ package agent
 import (
 	"encoding/json"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
@@ -15,6 +16,8 @@ import (
 // access still run, and a rollback leaves the keys and sudo rules as they are.
 
 const (
+	usersType   = "users"
+	groupsType  = "groups"
 	sshKeysType = "sshkeys"
 	sudoersType = "sudoers"
 )
@@ -39,7 +42,7 @@ func (s step) mayRevokeAccess() bool {
 	switch s.Type {
 	case sshKeysType, sudoersType:
 		return true
-	case "users":
+	case usersType:
 		var want struct{ Ensure string }
 		return json.Unmarshal(s.Want, &want) == nil && want.Ensure == resource.Absent
 	}
@@ -47,12 +50,27 @@ func (s step) mayRevokeAccess() bool {
 	return false
 }
 
-// keptSteps returns the steps that stay if a failed step or service causes a rollback. The agent needs neither keys nor
-// sudo rules to reach the server. A removed user must return, because the restored services may run as that user.
-func (ex *execution) keptSteps() (kept []int) {
+func (s step) isAccount() bool { return s.Type == usersType || s.Type == groupsType }
+
+// keptSteps returns the steps that stay if some failed steps or their services cause a rollback. Those are the changes
+// to keys and sudo rules, and to the accounts of other applications. The restored services may need their own accounts.
+func (ex *execution) keptSteps(failed ...int) (kept []int) {
+	hasFailed := map[string]bool{}
+	removesService := map[string]bool{}
+	for _, s := range ex.steps {
+		if slices.Contains(failed, s.num) {
+			hasFailed[s.Origin.Application] = true
+		}
+
+		if s.controlsUnit() && s.Verb == wire.VerbRelease {
+			removesService[s.Origin.Application] = true
+		}
+	}
+
 	for _, r := range ex.results[:min(len(ex.results), len(ex.steps))] {
 		s := ex.steps[r.Step]
-		isAccess := s.Type == sshKeysType || s.Type == sudoersType
+		mayBeNeeded := hasFailed[s.Origin.Application] || (s.Verb == wire.VerbRelease && removesService[s.Origin.Application])
+		isAccess := s.Type == sshKeysType || s.Type == sudoersType || (s.isAccount() && !mayBeNeeded)
 		if isAccess && r.Status == wire.StatusOK && !s.isRisky() && !s.awaitsSuccessor() {
 			kept = append(kept, r.Step)
 		}

@@ -154,7 +154,7 @@ func (ex *execution) failure() risky.Rejection {
 			return risky.Rejection{
 				Reason:     fmt.Sprintf("task %d failed\n%s", r.Step, r.Error),
 				FailedStep: new(r.Step),
-				Kept:       ex.keptSteps(),
+				Kept:       ex.keptSteps(r.Step),
 			}
 		}
 	}

@@ -36,7 +36,7 @@ type verdict struct {
 
 // mayTouchService reports whether a step may start, restart or reload a service. Any step that runs a program may.
 func (s step) mayTouchService() bool {
-	isPassive := slices.Contains([]string{filesType, "directories", "links", "users", "groups"}, s.Type)
+	isPassive := slices.Contains([]string{filesType, "directories", "links", usersType, groupsType}, s.Type)
 	return !isPassive && s.Verb != wire.VerbForget && s.Verb != wire.VerbUpgrade
 }
 
@@ -85,7 +85,10 @@ func (ex *execution) findNewChecks() {
 // recordServices notes the state of the machine's services before the first step that may affect one.
 func (ex *execution) recordServices(ctx context.Context, s step) error {
 	a := ex.a
-	if a.health == nil || !s.mayTouchService() || a.health.HasBegun() {
+
+	// Removing an account ends its processes, and their service would then seem to have been broken all along.
+	mayAffectService := s.mayTouchService() || (s.isAccount() && ex.trial != nil)
+	if a.health == nil || !mayAffectService || a.health.HasBegun() {
 		return nil
 	}
 
@@ -149,7 +152,7 @@ func (ex *execution) conclude(ctx context.Context, reach func(context.Context) e
 	}
 
 	if ex.isUndone() {
-		return verdict{}, ex.judgeRollback(ctx)
+		return verdict{}, ex.judgeRollback(ctx, reach)
 	}
 
 	if err := ex.rememberMigration(ctx, v); err != nil {
@@ -217,18 +220,24 @@ func (ex *execution) decide(ctx context.Context, v verdict, reach func(context.C
 }
 
 func (ex *execution) rejectionOf(v verdict) risky.Rejection {
-	rejection := risky.Rejection{Reason: summarize(v.problems) + ex.quote(v), Step: v.culprit, Kept: ex.keptSteps()}
+	rejection := risky.Rejection{Reason: summarize(v.problems) + ex.quote(v), Step: v.culprit}
+	var failed []int
 
 	// A socket can't start while its service runs, and its name is sorted after the service's.
 	for _, p := range slices.Backward(v.problems) {
 		rejection.Broken = append(rejection.Broken, p.Unit)
 		num, isNamed := v.steps[p.Unit]
+		if isNamed {
+			failed = append(failed, num)
+		}
+
 		isRestarted := isNamed && (ex.changed(num) || ex.results[num].Status == wire.StatusError)
 		if _, isTouched := v.touched[p.Unit]; isTouched && !isRestarted && ex.a.health.Worked(p.Unit) {
 			rejection.Restart = append(rejection.Restart, p.Unit)
 		}
 	}
 
+	rejection.Kept = ex.keptSteps(failed...)
 	return rejection
 }
 
@@ -433,30 +442,20 @@ func (ex *execution) keepReason(v verdict) string {
 }
 
 // judgeRollback waits for the services that a rollback has restored, and reports the outcome in the steps' results. If
-// they all run the old version again, the order's restarts are no longer due.
-func (ex *execution) judgeRollback(ctx context.Context) error {
-	m := ex.a.health
-	if m == nil || len(ex.steps) == 0 {
-		ex.markUndone("")
-		return ex.dropUndoneRestarts(ctx)
+// the machine doesn't work with the changes to access that the rollback has kept, it reverts those too. If all services
+// run the old version again, the order's restarts are no longer due.
+func (ex *execution) judgeRollback(ctx context.Context, reach func(context.Context) error) error {
+	v := ex.awaitRestored(ctx)
+	needsAccess := ex.trial.HasKeptAccess() && (len(v.problems) > 0 || ex.trial.IsCutOff(ctx, reach))
+	if needsAccess && ctx.Err() == nil {
+		if err := ex.a.retryWrite(ctx, func() error { return ex.trial.UndoAccess(ctx) }); err != nil {
+			return err
+		}
+
+		v = ex.awaitRestored(ctx)
 	}
 
-	v := verdict{culprit: ex.trial.Step}
-	declared := ex.a.watchedServices(ctx)
-	v.judged, v.err = m.Touched(ctx, declared, false)
-	mayRunNewVersion := ex.hasSkippedAny(ctx, v.judged)
-	for _, unit := range ex.trial.Broken {
-		service := declared[unit]
-		service.MustRun = true
-		v.judged[unit] = service
-	}
-
-	maps.DeleteFunc(v.judged, func(unit string, _ health.Service) bool { return !m.Worked(unit) })
-	ex.startIfDown(ctx, v.judged)
-	if v.err == nil {
-		v.problems, v.err = m.Wait(ctx, v.judged)
-	}
-
+	isRestored := v.err == nil && len(v.problems) == 0 && !ex.hasSkippedAny(ctx, v.touched)
 	switch {
 	case ctx.Err() != nil:
 		return errStopping
@@ -470,16 +469,66 @@ func (ex *execution) judgeRollback(ctx context.Context) error {
 		ex.markUndone("; the old version is running again")
 	}
 
+	ex.trial.DeleteSnapshots()
+	if ex.a.health == nil || len(ex.steps) == 0 {
+		return ex.dropUndoneRestarts(ctx)
+	}
+
+	v.problems = ex.ownProblems(ctx, v.problems)
 	if err := ex.recordVerdict(ctx, v); err != nil {
 		return err
 	}
 
 	// Unlike v.problems, the recorded verdict survives a crash of the agent.
-	if v.err == nil && !mayRunNewVersion && len(m.BrokenBy(ex.owners())) == 0 {
+	if isRestored && len(ex.a.health.BrokenBy(ex.owners())) == 0 {
 		return ex.dropUndoneRestarts(ctx)
 	}
 
 	return nil
+}
+
+// awaitRestored judges the services that worked before a reverted order, and that it has touched or broken.
+func (ex *execution) awaitRestored(ctx context.Context) verdict {
+	m := ex.a.health
+	if m == nil || len(ex.steps) == 0 {
+		return verdict{}
+	}
+
+	v := verdict{culprit: ex.trial.Step}
+	declared := ex.a.watchedServices(ctx)
+	v.touched, v.err = m.Touched(ctx, declared, false)
+	v.judged = maps.Clone(v.touched)
+	for _, unit := range ex.trial.Broken {
+		service := declared[unit]
+		service.MustRun = true
+		v.judged[unit] = service
+	}
+
+	maps.DeleteFunc(v.judged, func(unit string, _ health.Service) bool { return !m.Worked(unit) })
+	ex.startIfDown(ctx, v.judged)
+	if v.err == nil {
+		v.problems, v.err = m.Wait(ctx, v.judged)
+	}
+
+	return v
+}
+
+// ownProblems returns the problems after a rollback that the order's retry has to answer for. If nothing is left of
+// the order, a unit that it doesn't name fails for another reason.
+func (ex *execution) ownProblems(ctx context.Context, problems []health.Problem) []health.Problem {
+	if ex.trial.Partial {
+		return problems
+	}
+
+	named := health.Services{}
+	for _, s := range ex.steps {
+		maps.Copy(named, ex.a.declaredBy(ctx, s.Type, s.Resource, s.Want))
+	}
+
+	return slices.DeleteFunc(problems, func(p health.Problem) bool {
+		_, isNamed := named[p.Unit]
+		return !isNamed
+	})
 }
 
 // hasSkippedAny reports whether the order has skipped one of the touched services, and the rollback has therefore not

@@ -3,6 +3,7 @@ package ownership
 import (
 	"context"
 	"encoding/json"
+	"path"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -28,6 +29,16 @@ func (l *Ledger) Snapshot(
 	l.put(r)
 	c.recordParents(ctx, r.Dir)
 	return r.Exists, nil
+}
+
+// KeepParents makes Undo leave the directories that were created for a resource. It changes nothing on disk.
+func (l *Ledger) KeepParents(resourceType, id string) {
+	r, _ := l.get(keyOf(resourceType, id))
+	for dir := r.Dir; len(dir) > 1; dir = path.Dir(dir) {
+		if parent, _ := l.get(key{directories, dir}); parent.Undeclared {
+			l.delete(parent.key)
+		}
+	}
 }
 
 // Undo returns a Change whose steps restore resources to their snapshots. applied returns the desired state that the

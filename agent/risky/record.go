@@ -68,6 +68,8 @@ type Record struct {
 	Left   map[int]string `json:"left,omitempty"`   // why steps could not be undone
 	// EditNotes names, by step, the copies of the manual edits that undoing has overwritten.
 	EditNotes map[int]string `json:"editNotes,omitempty"`
+	// RestoredAccess says whose accounts, keys, memberships or sudo rules undoing has brought back.
+	RestoredAccess []string `json:"restoredAccess,omitempty"`
 	// Partial is true if undoing has left something behind.
 	Partial bool `json:"partial,omitempty"`
 }
@@ -155,14 +157,18 @@ func (m *Machine) locked(f func(r *Record) error) error {
 
 func (m *Machine) save(r *Record) error { return atomicfile.WriteJSON(m.path(recordFile), r) }
 
-// end records that a trial is over, and deletes what undoing needs.
+// end records that a trial is over, and deletes what undoing no longer needs.
 func (m *Machine) end(r *Record) error {
 	r.Ended = time.Now().UTC()
 	if err := m.save(r); err != nil {
 		return err
 	}
 
-	if err := errors.Join(os.RemoveAll(m.path(beforeDir)), m.deleteBootJob()); err != nil {
+	if !r.HasKeptAccess() {
+		m.deleteSnapshots()
+	}
+
+	if err := m.deleteBootJob(); err != nil {
 		m.Log.Warn("could not clean up after a risky change", "error", err)
 	}
 

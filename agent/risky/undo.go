@@ -48,7 +48,9 @@ func (m *Machine) undo(ctx context.Context, r *Record, rejection Rejection) erro
 	}
 
 	r.Left = map[int]string{}
-	r.EditNotes = map[int]string{}
+	if r.EditNotes == nil {
+		r.EditNotes = map[int]string{}
+	}
 
 	// Only the first line is logged. The rest may quote a program's output.
 	why, details, _ := strings.Cut(r.Reason, "\n")
@@ -69,6 +71,7 @@ func (m *Machine) undo(ctx context.Context, r *Record, rejection Rejection) erro
 		r.Report = "undone in part: " + why
 	}
 
+	r.Report += r.accessWarning()
 	r.Report += reportLine("put back", u.putBack) + reportLine("then", u.ran) + reportLine("not undone", u.left)
 	if details != "" {
 		r.Report += "\ncause: " + details
@@ -98,11 +101,15 @@ func reportLine(title string, items []string) string {
 		return ""
 	}
 
+	return "\n" + title + ": " + shortList(items)
+}
+
+func shortList(items []string) string {
 	if more := len(items) - maxListed; more > 0 {
 		items = append(items[:maxListed:maxListed], fmt.Sprintf("and %d more", more))
 	}
 
-	return "\n" + title + ": " + strings.Join(items, ", ")
+	return strings.Join(items, ", ")
 }
 
 // load reads the entries of the steps that have started, and prepares the releases that revert them. If some entries
@@ -114,6 +121,7 @@ func (u *rollback) load() error {
 	}
 
 	err = u.readEntries()
+	u.keepAccess(ledger)
 	u.change = ledger.Undo(u.Types, u.applied, u.releaseSteps())
 	return err
 }
@@ -302,7 +310,7 @@ func (u *rollback) try(ctx context.Context, e entry, f func(context.Context, ent
 		}
 
 		u.left = append(u.left, fmt.Sprintf("%s (%v)", e.name(), err))
-		if e.Num >= 0 && e.Action.Verb == "" && len(u.r.Left) < maxListed {
+		if e.Num >= 0 && e.Action.Verb == "" && len(u.r.Left) < maxListed+len(u.r.Kept) {
 			u.r.Left[e.Num] = err.Error()
 		}
 	}()
@@ -347,13 +355,11 @@ func (u *rollback) release(ctx context.Context, e entry, action string) (resourc
 // user, so if the resource does not match its previous desired state afterward, that state is applied too. The error
 // says why the resource is not as it was, with secrets masked.
 func (u *rollback) restore(ctx context.Context, e entry) error {
-	if slices.Contains(u.r.Kept, e.Num) {
-		return errors.New("that could restore revoked access")
-	}
-
 	if e.Migrates && !e.Added {
 		return errors.New("its new image may have changed the data in its volumes")
 	}
+
+	members := u.membersOf(ctx, e)
 
 	// This restores the snapshot, and p says what was done. The empty action means a full restore, and not just stopping a
 	// service.
@@ -377,6 +383,7 @@ func (u *rollback) restore(ctx context.Context, e entry) error {
 	}
 
 	if err == nil {
+		u.noteAccess(ctx, e, members)
 		u.putBack = append(u.putBack, e.name())
 	}
 

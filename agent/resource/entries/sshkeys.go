@@ -95,6 +95,7 @@ func (k sshKeys) set(ctx context.Context, id string, a *resourcetype.SSHKeys) (*
 	}
 
 	s.part.Identity = s.identity
+	s.part.CreateDirectory = func() error { return k.createDirectory(&user) }
 	for _, line := range a.Keys {
 		s.declared = append(s.declared, strings.TrimSpace(line))
 	}

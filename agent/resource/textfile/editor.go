@@ -47,6 +47,8 @@ type Part struct {
 	Perm uint32
 	// Owner, unless it is nil, is the owner of a new file.
 	Owner *sys.User
+	// CreateDirectory, unless it is nil, creates the directory of a new file if that is missing.
+	CreateDirectory func() error
 	// Disposable says that the file is deleted with its last line, and created again when lines are restored.
 	Disposable bool
 	// Complete says that drift may be corrected even if the file is missing, because the file needs no other lines or is
@@ -311,6 +313,12 @@ func (e *Editor) rememberOwner(ctx context.Context, p Part) error {
 // swapped for a more open one. The agent can't just correct its attributes, because it doesn't know whose the other
 // lines are.
 func (at location) writePart(p Part, f File, isNew bool) error {
+	if isNew && p.CreateDirectory != nil {
+		if err := p.CreateDirectory(); err != nil {
+			return err
+		}
+	}
+
 	if !p.needsOwnerNote(at.m) {
 		return at.write(f, isNew)
 	}
