@@ -113,6 +113,8 @@ type execution struct {
 
 	startedBy map[string]int // for each service with a handler that this order has started, the number of that step
 
+	restartedEarly []int // the steps whose restart has run ahead of its turn (port_handover.go)
+
 	mu      sync.Mutex        // lets the progress reporter read the fields below
 	results []wire.StepResult // of the steps that have ended
 	times   []wire.StepTime

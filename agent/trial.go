@@ -74,13 +74,19 @@ func (ex *execution) needsTrial() bool {
 	return (mayBreakService && !ex.isPatch()) || slices.ContainsFunc(ex.steps, step.isRisky)
 }
 
-// dispatchGuarded wraps dispatchStep for two special cases. A step that stops the agent's own service is left for the
-// next agent process to finish. A step that could not be recorded for a rollback fails without running.
+// dispatchGuarded wraps dispatchStep for some special cases. A step that stops the agent's own service is left for the
+// next agent process to finish. A step that could not be recorded for a rollback fails without running. A new
+// service that fails may get a second attempt (port_handover.go).
 //
 // If the step fails, its error quotes what SELinux denied meanwhile. Programs report that only as "permission denied".
 func (ex *execution) dispatchGuarded(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
 	start := time.Now()
 	err := ex.dispatchStep(ctx, s, begun, r)
+	if err == nil && r.Status == wire.StatusError {
+		err = ex.startAfterRestarts(ctx, s, r)
+	}
+
+	r.Changed = r.Changed || slices.Contains(ex.restartedEarly, s.num)
 	if r.Status == wire.StatusError {
 		// Summaries show the start of an error's last line, and the first denial is the most likely cause.
 		if denials := sys.Denials(start); len(denials) > 0 {

@@ -254,6 +254,7 @@ func (ex *execution) judge(ctx context.Context) (v verdict, err error) {
 	}
 
 	declared := ex.listServices(ctx, &v)
+	ex.startDisplaced(ctx, v)
 	v.touched, v.err = m.Touched(ctx, declared, ex.isPatch())
 	maps.Copy(v.judged, v.touched)
 	ex.addBroken(ctx, &v, broken, declared)
