@@ -1,0 +1,222 @@
+//go:build lab
+
+package machine
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// runStories runs subtests on one guest. Each replaces the site of the one before it, and must leave the host in sync.
+func runStories(t *testing.T, stories map[string]func(*rig)) {
+	shared := start(t)
+	shared.guest.MayBeDegraded = true
+	for _, name := range slices.Sorted(maps.Keys(stories)) {
+		t.Run(name, func(t *testing.T) {
+			r := *shared
+			r.t = t
+			stories[name](&r)
+		})
+	}
+}
+
+// assign writes a site with some applications, each in the form "name: {...}", and returns the arguments that apply it.
+func (r *rig) assign(applications ...string) []string {
+	var names []string
+	for _, application := range applications {
+		name, _, _ := strings.Cut(application, ":")
+		names = append(names, name)
+	}
+
+	return r.writeSite(`{site: stories, roles: {all: {hosts: "*", applications: [%s]}}, applications: {%s}}`,
+		strings.Join(names, ", "), strings.Join(applications, ", "))
+}
+
+// writeService writes the unit of a service by hand.
+func (r *rig) writeService(name string, lines ...string) {
+	r.write("/etc/systemd/system/"+name+".service", "[Service]\n"+strings.Join(lines, "\n")+"\n")
+}
+
+const (
+	sleepForever = "ExecStart=/bin/sleep 1d"
+	runningAgain = "the old version is running again"
+)
+
+func TestRollbackDoesNoHarmOfItsOwn(t *testing.T) {
+	runStories(t, map[string]func(*rig){
+		"AccessStaysRevoked":       keepsAccessRevoked,
+		"HandMadeServiceIsRescued": rescuesHandMadeService,
+		"HealthyRestStays":         keepsHealthyRest,
+		"UnrelatedCrashIsIgnored":  ignoresUnrelatedCrash,
+	})
+}
+
+func keepsAccessRevoked(r *rig) {
+	const (
+		key    = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl"
+		before = "people: {users: [leaver, runner], groups: [{name: crew, members: [daemon]}], " +
+			"sshkeys: [{name: k, user: runner, keys: [" + key + "]}]}"
+		web = "web: {files: [{path: /etc/web.conf, content: %s}], services: [web]}"
+	)
+	r.writeService("web", "User=runner", "ExecStartPre=/bin/grep -v typo /etc/web.conf", sleepForever)
+	r.muster(r.assign(before, fmt.Sprintf(web, "one"))...)
+
+	after := strings.NewReplacer("leaver", "{name: leaver, ensure: absent}, joiner", "daemon", "bin").Replace(before)
+	r.failsOnHost(r.assign(after, fmt.Sprintf(web, "typo")))
+	r.expect("getent passwd leaver joiner | cut -d: -f1; getent group crew | cut -d: -f4", "joiner\nbin")
+	r.expect("systemctl is-active web; cat /etc/web.conf; test ! -e /var/lib/muster-agent/risky/before", "active\none")
+	r.muster(r.assign(before, fmt.Sprintf(web, "one"))...)
+	r.expect("getent passwd leaver joiner | cut -d: -f1; getent group crew | cut -d: -f4", "leaver\ndaemon")
+
+	// The service can't run without its user.
+	const tooFew = "people: {users: [leaver, {name: runner, ensure: absent}], groups: [{name: crew, members: [bin]}]}"
+	r.failsOnHost(r.assign(tooFew, fmt.Sprintf(web, "two")), "restored the earlier access of daemon, runner", runningAgain)
+	r.expect("stat -c '%U %G %a' ~runner/.ssh; cat ~runner/.ssh/authorized_keys", "runner runner 700\n"+key)
+	r.muster(r.assign(before, fmt.Sprintf(web, "one"))...)
+}
+
+func rescuesHandMadeService(r *rig) {
+	const mail = `mail: {directories: [/srv/mail], services: [mail], files: [
+		{path: /etc/mail.conf, content: %s}, {path: /srv/mail/index, content: "", keepContent: true}]}`
+	r.writeService("mail", "ExecStartPre=-/bin/sh -c 'echo letter | tee -a /srv/mail/inbox /srv/mail/index'",
+		"ExecStartPre=/bin/grep -v typo /etc/mail.conf", sleepForever)
+	r.sh("echo by hand >/etc/mail.conf; systemctl start mail")
+
+	r.write("/root/mail.yaml", `{services: [mail], files: [
+		{path: /etc/mail.conf, content: typo}, {path: /etc/mail.extra, content: a, notify: []}]}`)
+	r.contains(r.sh("! muster-agent apply /root/mail.yaml 2>&1"), runningAgain)
+	r.expect("cat /etc/mail.*", "by hand")
+
+	r.failsOnHost(r.assign(fmt.Sprintf(mail, "typo")), "the services run again")
+	r.expect("systemctl is-active mail; cat /etc/mail.conf", "active\nby hand")
+	r.expect("grep -hc letter /srv/mail/*", "2\n2") // one from each start
+	r.muster(r.assign(fmt.Sprintf(mail, "right"))...)
+}
+
+func keepsHealthyRest(r *rig) {
+	const (
+		proxy = `proxy: {files: [{path: /etc/proxy, content: %s, risky: true, notify: run cp /etc/proxy /run/proxy}]}`
+		store = `store: {services: [store], firewall: [{name: store, rules: [{action: accept, protocol: tcp}]}]}`
+		setup = `setup: {commands: [{name: migrate, check: test -e /run/migrated, run: "false"}]}`
+	)
+	r.writeService("store", "ExecStartPre=/bin/false", sleepForever)
+	r.failsOnHost(r.assign(fmt.Sprintf(proxy, "one"), store), "nothing was undone, because it did not run before")
+	r.expect("grep -h . /etc/proxy /run/proxy", "one\none")
+
+	apply := r.assign(fmt.Sprintf(proxy, "two"), setup)
+	r.failsOnHost(apply, "command migrate")
+	r.expect("grep -h . /etc/proxy /run/proxy; touch /run/migrated", "two\ntwo")
+	r.muster(apply...)
+}
+
+func ignoresUnrelatedCrash(r *rig) {
+	const motd = `motd: {files: [{path: /etc/motd, content: %s, notify: run sh /run/meanwhile}]}`
+	for _, name := range []string{"client", "victim"} {
+		r.writeService(name, "Restart=always", "RestartSec=1",
+			"ExecStart=/bin/sh -c 'until [ -e /run/%N.outage ]; do sleep 0.2; done; exit 1'")
+	}
+
+	// The change waits for the services, so the later ones find that they have stayed up.
+	r.sh("systemctl start client victim; echo systemctl restart client victim >/run/meanwhile")
+	r.muster(r.assign(fmt.Sprintf(motd, "one"))...)
+	r.write("/run/meanwhile",
+		"touch /run/client.outage; until systemctl show client | grep 'NRestarts=[2-9]'; do sleep 0.2; done")
+	r.expectSuccess(r.assign(fmt.Sprintf(motd, "two")))
+	r.expect("systemctl stop client; cat /etc/motd", "two")
+
+	// After a restart, only the rollback shows that the change is not the cause.
+	r.write("/run/meanwhile", "systemctl restart victim; touch /run/victim.outage; sleep 2; : >/run/meanwhile")
+	apply := r.assign(fmt.Sprintf(motd, "three"))
+	r.failsOnHost(apply, "the old version is not running again: victim.service")
+	r.muster(apply...)
+}
+
+func TestServicesOfEveryKindAreTried(t *testing.T) {
+	runStories(t, map[string]func(*rig){
+		"IdleService":  triesIdleService,
+		"InitScript":   noticesLostDaemon,
+		"LoggedErrors": showsLoggedErrors,
+		"PortHandover": handsPortOver,
+		"Socket":       restartsSocketWithItsService,
+	})
+}
+
+func triesIdleService(r *rig) {
+	const imap = `imap: {services: [imap, nightly], files: [
+		{path: /etc/imap/main, content: %s}, {path: /etc/imap/users, content: %s, notify: reload imap}]}`
+	r.writeService("imap", "ExecStartPre=/bin/sh -c '! grep -r typo /etc/imap'", "ExecStart=/bin/sleep 1")
+	r.writeService("nightly", "ExecStart=/bin/touch /run/nightly")
+	r.write("/etc/systemd/system/imap.socket", "[Socket]\nListenStream=143\n")
+	r.write("/etc/systemd/system/nightly.timer", "[Timer]\nOnActiveSec=1d\n")
+	r.sh("systemctl start imap.socket nightly.timer")
+	r.muster(r.assign(fmt.Sprintf(imap, "one", "one"))...)
+	r.failsOnHost(r.assign(fmt.Sprintf(imap, "typo", "one")), runningAgain)
+	r.muster(r.assign(fmt.Sprintf(imap, "one", "one"))...)
+	r.failsOnHost(r.assign(fmt.Sprintf(imap, "one", "typo")), runningAgain)
+	r.muster(r.assign(fmt.Sprintf(imap, "two", "two"))...)
+	r.sh("systemctl is-active imap.socket; test ! -e /run/nightly")
+}
+
+func noticesLostDaemon(r *rig) {
+	const inet = "inet: {files: [{path: /etc/inet, content: %s}], services: [inet, tuning]}"
+	const generated = "Type=forking\nGuessMainPID=no\nRemainAfterExit=yes"
+	r.writeService("inet", generated, "ExecStart=/bin/sh -c 'sh /etc/inet &'")
+	r.writeService("tuning", generated, "ExecStart=/bin/true")
+	r.muster(r.assign(fmt.Sprintf(inet, "sleep 1d"))...)
+	r.failsOnHost(r.assign(fmt.Sprintf(inet, "sleep 1")), "undone: inet.service has no process anymore; "+runningAgain)
+	r.muster(r.assign(fmt.Sprintf(inet, "sleep 1d"))...)
+}
+
+func showsLoggedErrors(r *rig) {
+	const dns = `dns: {files: [{path: /etc/zone, content: "%s\n"}], services: [dns],
+		parameters: [{key: token, value: hunter22, schema: {secret: true}}]}`
+	r.writeService("dns", "ExecStart=/bin/sh -c 'cat /etc/zone; exec sleep 1d'")
+	r.contains(r.muster(r.assign(fmt.Sprintf(dns, "<3>bad record near ${token}"))...),
+		"warning: errors in the log of dns.service: bad record near ***")
+	if out := r.muster(r.assign(fmt.Sprintf(dns, "loaded"))...); strings.Contains(out, "errors in the log") {
+		r.t.Errorf("the corrected file has a warning:\n%s", out)
+	}
+}
+
+func handsPortOver(r *rig) {
+	const front = `front: {files: [{path: /etc/port, content: "%d", notify: restart old}], services: [old, %s]}`
+	r.write("/opt/listen", `use IO::Socket::INET;
+		my $socket = IO::Socket::INET->new(LocalPort => shift, Listen => 1) or die $!; exit if @ARGV && fork; sleep`)
+	r.writeService("old", "ExecStart=/bin/sh -c 'exec perl /opt/listen $(cat /etc/port)'", "ExecStop=/bin/sleep 1")
+	r.writeService("forking", "Type=forking", "ExecStart=/usr/bin/perl /opt/listen 81 fork")
+	r.writeService("simple", "ExecStart=/usr/bin/perl /opt/listen 82")
+	r.writeService("silent", "Type=forking", "StandardError=null", "ExecStart=/usr/bin/perl /opt/listen 83 fork")
+	r.muster(r.assign(fmt.Sprintf(front, 81, ""))...)
+	r.contains(r.muster(r.assign(fmt.Sprintf(front, 82, "forking"))...), "restarted old")
+	r.muster(r.assign(fmt.Sprintf(front, 83, "forking, simple"))...)
+
+	const run = "systemctl show -p InvocationID old"
+	untouched := r.sh(run)
+	apply := r.assign(fmt.Sprintf(front, 84, "forking, simple, silent"))
+	r.failsOnHost(apply, "service silent")
+	r.expect(run, untouched)
+	r.muster(apply...)
+	r.expect("systemctl is-active old forking simple silent | uniq", "active")
+}
+
+func restartsSocketWithItsService(r *rig) {
+	const hi = `hi: {services: [hi.socket, hi, each.socket], files: [
+		{path: /etc/systemd/system/hi.socket, content: "[Socket]\nListenStream=%d"},
+		{path: /opt/hi, content: '%s; open S, "<&=3"; while (accept C, S) { print C "hi"; close C }'}]}`
+	const state = "systemctl is-active fan each@*.service; bash -c 'cat </dev/tcp/127.0.0.1/9002'"
+	r.writeService("hi", "ExecStart=/usr/bin/perl /opt/hi")
+	r.writeService("fan", sleepForever, "[Unit]", "Requires=hi.service")
+	r.writeService("each@", sleepForever)
+	r.write("/etc/systemd/system/each.socket", "[Socket]\nListenStream=9003\nAccept=yes\n")
+	r.muster(r.assign(fmt.Sprintf(hi, 9001, ""))...)
+	r.sh("systemctl start fan; bash -c ': </dev/tcp/127.0.0.1/9003'")
+
+	r.muster(r.assign(fmt.Sprintf(hi, 9002, ""))...)
+	r.expect(state, "active\nactive\nhi")
+	r.failsOnHost(r.assign(fmt.Sprintf(hi, 9001, "die")), runningAgain)
+	r.expect(state, "active\nactive\nhi")
+	r.muster(r.assign(fmt.Sprintf(hi, 9002, ""))...)
+}
