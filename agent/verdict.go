@@ -425,7 +425,7 @@ func (ex *execution) keepReason(v verdict) string {
 	// A service that replaces a working one under another name has a version to return to as well.
 	hasOldVersion := slices.ContainsFunc(v.problems, func(p health.Problem) bool { return ex.a.health.Worked(p.Unit) })
 	for unit, num := range v.steps {
-		hasOldVersion = hasOldVersion || (ex.steps[num].Verb == wire.VerbRelease && ex.a.health.Worked(unit))
+		hasOldVersion = hasOldVersion || (ex.hasRemoved(ex.steps[num]) && ex.a.health.Worked(unit))
 	}
 
 	switch {
@@ -440,6 +440,15 @@ func (ex *execution) keepReason(v verdict) string {
 	}
 
 	return ""
+}
+
+// hasRemoved reports whether the order has taken down the unit of a step by releasing it. A released service keeps
+// running if it ran before Muster managed it.
+func (ex *execution) hasRemoved(last step) bool {
+	return last.Verb == wire.VerbRelease && slices.ContainsFunc(ex.steps, func(s step) bool {
+		mayStop := s.Type != servicesType || s.Action == wire.ActionStop
+		return mayStop && s.Type == last.Type && s.Resource == last.Resource && ex.changed(s.num)
+	})
 }
 
 // judgeRollback waits for the services that a rollback has restored, and reports the outcome in the steps' results. If

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// runStories runs subtests on one guest. Each replaces the site of the one before it, and must leave the host in sync.
+// runStories runs subtests on one guest. Each begins by uninstalling the applications of the one before it.
 func runStories(t *testing.T, stories map[string]func(*rig)) {
 	shared := start(t)
 	shared.guest.MayBeDegraded = true
@@ -18,6 +18,7 @@ func runStories(t *testing.T, stories map[string]func(*rig)) {
 		t.Run(name, func(t *testing.T) {
 			r := *shared
 			r.t = t
+			r.muster(r.assign("cron: {services: [cron]}")...)
 			stories[name](&r)
 		})
 	}
@@ -75,7 +76,6 @@ func keepsAccessRevoked(r *rig) {
 	const tooFew = "people: {users: [leaver, {name: runner, ensure: absent}], groups: [{name: crew, members: [bin]}]}"
 	r.failsOnHost(r.assign(tooFew, fmt.Sprintf(web, "two")), "restored the earlier access of daemon, runner", runningAgain)
 	r.expect("stat -c '%U %G %a' ~runner/.ssh; cat ~runner/.ssh/authorized_keys", "runner runner 700\n"+key)
-	r.muster(r.assign(before, fmt.Sprintf(web, "one"))...)
 }
 
 func rescuesHandMadeService(r *rig) {
@@ -102,6 +102,8 @@ func keepsHealthyRest(r *rig) {
 		store = `store: {services: [store], firewall: [{name: store, rules: [{action: accept, protocol: tcp}]}]}`
 		setup = `setup: {commands: [{name: migrate, check: test -e /run/migrated, run: "false"}]}`
 	)
+
+	// The change also releases cron, which keeps running, and so needs no rescue.
 	r.writeService("store", "ExecStartPre=/bin/false", sleepForever)
 	r.failsOnHost(r.assign(fmt.Sprintf(proxy, "one"), store), "nothing was undone, because it did not run before")
 	r.expect("grep -h . /etc/proxy /run/proxy", "one\none")
@@ -167,7 +169,6 @@ func noticesLostDaemon(r *rig) {
 	r.writeService("tuning", generated, "ExecStart=/bin/true")
 	r.muster(r.assign(fmt.Sprintf(inet, "sleep 1d"))...)
 	r.failsOnHost(r.assign(fmt.Sprintf(inet, "sleep 1")), "undone: inet.service has no process anymore; "+runningAgain)
-	r.muster(r.assign(fmt.Sprintf(inet, "sleep 1d"))...)
 }
 
 func showsLoggedErrors(r *rig) {
