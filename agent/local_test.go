@@ -27,7 +27,7 @@ func TestLocalJournalsEveryFileThatSomethingDependsOn(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		l.Begin(c.steps, true)
+		l.Begin(c.steps)
 		var got []bool
 		for _, s := range l.ex.steps {
 			got = append(got, s.unjournaled)

@@ -14,11 +14,13 @@ import (
 func runStories(t *testing.T, stories map[string]func(*rig)) {
 	shared := start(t)
 	shared.guest.MayBeDegraded = true
+	shared.writeService("clock", sleepForever)
+	shared.sh("systemctl start clock")
 	for _, name := range slices.Sorted(maps.Keys(stories)) {
 		t.Run(name, func(t *testing.T) {
 			r := *shared
 			r.t = t
-			r.muster(r.assign("cron: {services: [cron]}")...)
+			r.muster(r.assign("clock: {services: [clock]}")...)
 			stories[name](&r)
 		})
 	}
@@ -103,7 +105,7 @@ func keepsHealthyRest(r *rig) {
 		setup = `setup: {commands: [{name: migrate, check: test -e /run/migrated, run: "false"}]}`
 	)
 
-	// The change also releases cron, which keeps running, and so needs no rescue.
+	// The change also releases clock, which keeps running, and so needs no rescue.
 	r.writeService("store", "ExecStartPre=/bin/false", sleepForever)
 	r.failsOnHost(r.assign(fmt.Sprintf(proxy, "one"), store), "nothing was undone, because it did not run before")
 	r.expect("grep -h . /etc/proxy /run/proxy", "one\none")

@@ -35,6 +35,11 @@ func (s systemd) activate(ctx context.Context, b *bus, method string, u unit) er
 		return b.job(ctx, method, u.id)
 	}
 
+	// A service that is still starting may be migrating its data.
+	if _, err := b.unitWithoutJob(ctx, service.id); err != nil {
+		return err
+	}
+
 	// All sockets stop first, or a client could start the service again too early.
 	otherSockets := slices.DeleteFunc(service.sockets, func(name string) bool { return name == u.id })
 	return b.stopAndStart(ctx, slices.Concat([]string{u.id}, otherSockets, []string{service.id}))
