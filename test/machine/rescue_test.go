@@ -100,7 +100,7 @@ func rescuesHandMadeService(r *rig) {
 
 func keepsHealthyRest(r *rig) {
 	const (
-		proxy = `proxy: {files: [{path: /etc/proxy, content: %s, risky: true, notify: run cp /etc/proxy /run/proxy}]}`
+		proxy = `proxy: {files: [{path: /etc/proxy, content: %s, risky: true, notify: run cp /etc/proxy /run || true}]}`
 		store = `store: {services: [store], firewall: [{name: store, rules: [{action: accept, protocol: tcp}]}]}`
 		setup = `setup: {commands: [{name: migrate, check: test -e /run/migrated, run: "false"}]}`
 	)
