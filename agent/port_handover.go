@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/muster-hq/muster/agent/health"
 	"github.com/muster-hq/muster/agent/journal"
@@ -16,19 +16,20 @@ import (
 // A new service may need a port that a running service gives up only when a later step restarts it. But the running
 // service may just as well need the new one, so the steps keep their order unless the new service fails.
 
+// portTaken matches the ways in which servers report EADDRINUSE.
+var portTaken = regexp.MustCompile(`(?i)(already|address) in use|AddrInUse|(not|n't|failed to|unable to) bind`)
+
 // startAfterRestarts handles a step that has failed with the result r. If the step starts a new service, it runs the
 // later restarts that may make room for that service, and then repeats the step.
 func (ex *execution) startAfterRestarts(ctx context.Context, s step, r *wire.StepResult) error {
-	if !ex.startsNewService(ctx, s) {
+	// After any other failure, a restart could switch a proxy to a backend that is down.
+	if !portTaken.MatchString(r.Error) || !ex.startsNewService(ctx, s) {
 		return nil
 	}
 
-	// Without this evidence, only a retry restarts anything, because a proxy would switch to a backend that is down.
-	isPortTaken := strings.Contains(strings.ToLower(r.Error), "already in use")
 	hasRestarted := false
 	for _, later := range ex.steps[s.num+1:] {
-		isRetry := slices.Contains(ex.trial.AlreadyDue, later.restartKey())
-		if (!isPortTaken && !isRetry) || !ex.canRestartBefore(ctx, later, s) {
+		if !ex.canRestartBefore(ctx, later, s) {
 			continue
 		}
 

@@ -199,8 +199,12 @@ func handsPortOver(r *rig) {
 	const run = "systemctl show -p InvocationID old"
 	untouched := r.sh(run)
 	apply := r.assign(fmt.Sprintf(front, 84, "forking, simple, silent"))
-	r.failsOnHost(apply, "service silent")
-	r.expect(run, untouched)
+	for range 2 {
+		r.failsOnHost(apply, "service silent")
+		r.expect(run, untouched)
+	}
+
+	r.sh("systemctl restart old")
 	r.muster(apply...)
 	r.expect("systemctl is-active old forking simple silent | uniq", "active")
 }
