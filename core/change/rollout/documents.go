@@ -342,7 +342,7 @@ func (v Viewer) openReason(all, s status, current model.RolloutState) string {
 	case current == model.RolloutStopped && s.NeedsDecision():
 		return s.Reason
 	case current == model.RolloutStopped && s.Wave > 0 && !all.has(model.RolloutFailed) && !s.StoppedBy(model.StopPlan):
-		return "its failed hosts are repaired: resume it"
+		return repairedReason
 	case current == model.RolloutStopped || current == model.RolloutPaused:
 		return s.Reason
 	case len(s.Windows) > 0 && !all.has(model.RolloutPending) && !all.has(model.RolloutRunning):

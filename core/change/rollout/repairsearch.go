@@ -57,6 +57,7 @@ type Repairs struct {
 // asks no agent. v.State must include the request's edits.
 func FindRepairs(v Viewer, req RepairRequest) Repairs {
 	p := Repairs{RepairRequest: req, Viewer: v, work: map[string]hostRepair{}, retrying: map[string]bool{}}
+	var untried []*model.RolloutRow
 	for _, ro := range mayBeOpen(v.State, v.OrgID) {
 		hasOtherCanary := req.Canary != "" && req.Canary != ro.Waves.Canary
 		if req.Edits == nil && hasOtherCanary && ro.Unreleased && p.isOwn(ro) {
@@ -64,12 +65,20 @@ func FindRepairs(v Viewer, req RepairRequest) Repairs {
 				"apply to it: see muster rollout show "+ro.ID)
 		}
 
+		isStopped := ro.HaltIn(v.State.Epoch()) == model.RolloutStopped && p.isOwn(ro)
 		switch {
-		case ro.HaltIn(v.State.Epoch()) == model.RolloutStopped && p.isOwn(ro):
+		case isStopped && ro.StoppedBy(model.StopUntried):
+			untried = append(untried, ro)
+		case isStopped:
 			p.addRetry(load(v.State, ro))
 		case isRepair(ro) && ro.Outcome == "":
 			p.underWay = append(p.underWay, ro)
 		}
+	}
+
+	// These go last, because the other rollouts may replace the values that no host has passed.
+	for _, ro := range untried {
+		p.addRetry(load(v.State, ro))
 	}
 
 	p.addFailedChecks()
@@ -155,8 +164,9 @@ func (p *Repairs) addRetry(s status) {
 		return
 	}
 
-	// Repeating a request is not a decision, but its edits may correct the values that no host has passed.
-	staysUntried := s.StoppedBy(model.StopUntried) && p.Edits == nil && s.returnedHost(p.State) == ""
+	// Repeating a request is not a decision, but its other work may correct the values that no host has passed.
+	mayBeCorrected := p.Edits != nil || len(p.retried) > 0
+	staysUntried := s.StoppedBy(model.StopUntried) && !mayBeCorrected && s.returnedHost(p.State) == ""
 	if s.StoppedBy(model.StopLostHosts) || staysUntried {
 		return
 	}

@@ -257,6 +257,9 @@ func (s status) stopOrContinue(r state.Reader, due *stop) step {
 	return s.reviewStop(r, due)
 }
 
+// repairedReason is the reason of a stopped rollout that only lacks a request to continue.
+const repairedReason = "its failed hosts are repaired: resume it"
+
 // reviewStop returns the step that continues a stopped rollout or updates its reason, or the zero step.
 func (s status) reviewStop(r state.Reader, due *stop) step {
 	ro := *s.RolloutRow
@@ -276,7 +279,7 @@ func (s status) reviewStop(r state.Reader, due *stop) step {
 		ro.Halt = ""
 		ro.Reason = ""
 	case s.StoppedBy(model.StopUntried):
-		ro.Stop(model.StopFailure, "the values that failed are corrected: resume it")
+		ro.Stop(model.StopFailure, repairedReason)
 	}
 
 	if ro.Halt == s.Halt && ro.Reason == s.Reason && !s.Continues {
