@@ -68,9 +68,9 @@ type AdvisoryTable struct {
 type Coverage struct {
 	Hosts   int           `json:"hosts"`   // number of selected hosts
 	Unknown []UnknownHost `json:"unknown"` // the hosts that may have more vulnerabilities than are listed
-	// Downloaded is the time of the oldest advisories that apply to these hosts.
-	Downloaded time.Time `json:"downloaded,omitzero"`
-	Warnings   []string  `json:"warnings,omitempty"` // about the selector
+	// Updated is the time of the newest record in the oldest advisories that apply to these hosts.
+	Updated  time.Time `json:"updated,omitzero"`
+	Warnings []string  `json:"warnings,omitempty"` // about the selector
 }
 
 // UnknownHost is a host that can't be judged.

@@ -197,6 +197,9 @@ func Missing(releases []Release, snapshots []Snapshot) []Release {
 	})
 }
 
+// MaxAge is the age from which advisories no longer show that a host is not affected.
+const MaxAge = 7 * 24 * time.Hour
+
 // Age returns the age of advisories in words, such as "3 hours".
 func Age(d time.Duration) string {
 	const day = 24 * time.Hour

@@ -138,7 +138,7 @@ func TestHostThatCannotBeJudgedIsUnknown(t *testing.T) {
 		s.expectSelected("name:h00,h06 "+exclusion, "h06", true)
 	}
 
-	s.Advance(advisory.MaxAge + time.Minute)
+	s.Advance(vuln.MaxAge + time.Minute)
 	s.expectSelected("name:h00,h01 vulns:unknown", "h00 h01", false)
 	s.expectSelected("cve:"+cve, "h00", false)
 	s.expectSelected("name:h00,h01 -cve:"+cve, "h01", true)

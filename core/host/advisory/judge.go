@@ -14,9 +14,6 @@ import (
 	"github.com/muster-hq/muster/internal/vuln"
 )
 
-// MaxAge is the age from which a table no longer shows that a host is not affected.
-const MaxAge = 7 * 24 * time.Hour
-
 // Judge assesses the hosts of one organization. It is not safe for concurrent use.
 type Judge struct {
 	r       state.Reader
@@ -26,9 +23,9 @@ type Judge struct {
 
 // system has the advisories for an operating system.
 type system struct {
-	table      *vuln.Table // nil if there are none
-	downloaded time.Time
-	unknown    string // why hosts can't be cleared
+	table   *vuln.Table // nil if there are none
+	updated time.Time
+	unknown string // why hosts can't be cleared
 }
 
 // NewJudge returns a judge that uses the tables in r.
@@ -42,8 +39,8 @@ type Host struct {
 	*vuln.Assessment
 	// Unknown says why the host may have more vulnerabilities than its assessment has, or is "".
 	Unknown string
-	// Downloaded is the time of the host's advisories, or zero.
-	Downloaded time.Time
+	// Updated is the time up to which the host's advisories are complete, or zero.
+	Updated time.Time
 }
 
 // Verdict says whether the host has a vulnerability. A host that can't be judged is never cleared.
@@ -62,7 +59,7 @@ func (j *Judge) Host(hostID string) Host { return j.hostAt(hostID, time.Time{}) 
 func (j *Judge) hostAt(hostID string, at time.Time) Host {
 	system := j.systemOf(inventory.FactsOf(j.r, hostID))
 	unassessed := func(reason string) Host {
-		return Host{Assessment: &vuln.Assessment{Problem: reason}, Unknown: reason, Downloaded: system.downloaded}
+		return Host{Assessment: &vuln.Assessment{Problem: reason}, Unknown: reason, Updated: system.updated}
 	}
 
 	if system.table == nil {
@@ -87,7 +84,7 @@ func (j *Judge) hostAt(hostID string, at time.Time) Host {
 		return read()
 	})
 
-	h := Host{Assessment: assessment, Unknown: cmp.Or(assessment.Problem, system.unknown), Downloaded: system.downloaded}
+	h := Host{Assessment: assessment, Unknown: cmp.Or(assessment.Problem, system.unknown), Updated: system.updated}
 	if d.Error != "" {
 		h.Unknown = "its source packages may be outdated: " + d.Error
 	}
@@ -154,17 +151,26 @@ func (j *Judge) readSystem(id, version string) system {
 	}
 
 	table, err := tableOf(j.r, row)
-	s := system{table: table, downloaded: row.Downloaded}
+	s := system{table: table, updated: updateTime(row)}
 	switch {
 	case err != nil:
 		s.unknown = err.Error()
 	case j.r.Now().After(release.EndOfLife()):
 		s.unknown = fmt.Sprintf("%s has reached its end of life, and gets no new advisories", release)
-	case j.r.Now().Sub(row.Downloaded) > MaxAge:
+	case j.r.Now().Sub(s.updated) > vuln.MaxAge:
 		s.unknown = fmt.Sprintf("the advisories for %s are older than 7 days", release)
 	}
 
 	return s
+}
+
+// updateTime returns the time up to which a table is complete. A recent download may be from a frozen mirror.
+func updateTime(row *model.AdvisoryRow) time.Time {
+	if row.Modified.IsZero() || row.Modified.After(row.Downloaded) {
+		return row.Downloaded
+	}
+
+	return row.Modified
 }
 
 // Filter returns the filter for the ID of a CVE or an advisory. If no table has that ID, it returns an Invalid error,
@@ -177,7 +183,7 @@ func (j *Judge) Filter(id string) (*vuln.Filter, error) {
 	}
 
 	var tables []*vuln.Table
-	oldest := rows[0].Downloaded
+	oldest := updateTime(rows[0])
 	for _, row := range rows {
 		table, err := tableOf(j.r, row)
 		if err != nil {
@@ -185,8 +191,8 @@ func (j *Judge) Filter(id string) (*vuln.Filter, error) {
 		}
 
 		tables = append(tables, table)
-		if row.Downloaded.Before(oldest) {
-			oldest = row.Downloaded
+		if updated := updateTime(row); updated.Before(oldest) {
+			oldest = updated
 		}
 	}
 

@@ -86,8 +86,8 @@ function Counts({ report, counts }) {
       )}
       <span class="muted">
         ${
-          report.downloaded
-            ? html`Advisories downloaded <${Time} value=${report.downloaded} />`
+          report.updated
+            ? html`Advisories updated <${Time} value=${report.updated} />`
             : "No advisories cover these hosts."
         }
       </span>
@@ -149,8 +149,9 @@ function Packages({ org }) {
   ];
   const isIncomplete = report?.unknown.length > 0 || report?.uncovered.length > 0;
   const caveat = isIncomplete ? "Not all hosts and packages could be checked." : undefined;
-  const empty = report?.downloaded
-    ? html`<${EmptyState} title="No known vulnerabilities" text=${caveat} />`
+  const emptyTitle = report?.hidden > 0 ? "Only unfixed or unimportant vulnerabilities" : "No known vulnerabilities";
+  const empty = report?.updated
+    ? html`<${EmptyState} title=${emptyTitle} text=${caveat} />`
     : html`
       <${EmptyState}
         title="No advisories"

@@ -83,12 +83,16 @@ func listVulnerabilities(s *session) error {
 	}
 
 	s.noteWarnings(doc.Warnings)
+	isEmpty := len(doc.Items) == 0 && s.out.IsTabular()
+	hidden := model.Quantity(doc.Hidden, "unfixed or unimportant CVE")
 	switch {
 	case s.out.IsDocument():
 		return s.out.PrintDocument(model.ToJSON(doc))
-	case len(doc.Items) == 0 && s.out.IsTabular() && len(doc.Unknown)+len(doc.Uncovered) > 0:
+	case isEmpty && doc.Hidden > 0:
+		s.note("Found %s, but no important one that has a fix. To see all, add --all.", hidden)
+	case isEmpty && len(doc.Unknown)+len(doc.Uncovered) > 0:
 		s.note("No vulnerabilities are known, but not all hosts and packages could be checked.")
-	case len(doc.Items) == 0 && s.out.IsTabular():
+	case isEmpty:
 		s.noteEmptyList()
 	default:
 		if err := printVulnerablePackages(s, doc.Items); err != nil {
@@ -96,8 +100,8 @@ func listVulnerabilities(s *session) error {
 		}
 	}
 
-	if doc.Hidden > 0 {
-		s.note("Not listed: %s. To see all, add --all.", model.Quantity(doc.Hidden, "unfixed or unimportant CVE"))
+	if doc.Hidden > 0 && !isEmpty {
+		s.note("Not listed: %s. To see all, add --all.", hidden)
 	}
 
 	for _, u := range doc.Uncovered {
@@ -198,8 +202,8 @@ func noteCoverage(s *session, coverage spec.Coverage, counts string) {
 	}
 
 	switch {
-	case !coverage.Downloaded.IsZero():
-		s.note("%s. Advisories are %s old.", counts, vuln.Age(time.Since(coverage.Downloaded)))
+	case !coverage.Updated.IsZero():
+		s.note("%s. Advisories are %s old.", counts, vuln.Age(time.Since(coverage.Updated)))
 	case len(coverage.Unknown) > 0:
 		s.note("%s. To download advisories, run muster vuln update.", counts)
 	default:

@@ -125,3 +125,21 @@ func TestPatchDoesNotClearAHostThatOnlyHasNoAdvisory(t *testing.T) {
 	e.expectWhile(site.Settle, "patch -l * --cve CVE-2024-0001", exitTasksFailed,
 		"None of these hosts lacks a published fix")
 }
+
+func TestListOfOnlyUnfixedVulnerabilitiesDoesNotSayThatThereAreNone(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1)
+	reportTLS(site, "h00", "12", "2")
+	e.expectOutput("vuln update --from "+e.file("all.zip", string(someAdvisories(t))), exitDone, "debian:12")
+	e.expectOutput("vuln list", exitDone, "Found 1 unfixed or unimportant CVE, but no important one that has a fix.")
+}
+
+func TestFrozenMirrorOfAdvisoriesClearsNoHost(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1)
+	reportTLS(site, "h00", "12", "2")
+	modified := fmt.Sprintf(`"modified": %q`, time.Now().Add(-250*time.Hour).Format(time.RFC3339))
+	dump := vulntest.Dump(t, vulntest.Record("CVE-2024-0001", modified, "Debian:12/tls/2"))
+	e.expectOutput("vuln update --from "+e.file("all.zip", string(dump)), exitDone, "may be outdated")
+	e.expectOutput("vuln show CVE-2024-0001", exitDone, "0 not affected, 1 unknown", "Advisories are 10 days old.")
+}

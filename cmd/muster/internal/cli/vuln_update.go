@@ -207,9 +207,8 @@ func readAdvisoriesFor(s *session, needed []vuln.Release) ([]vuln.Snapshot, erro
 
 // warnOfOldRecords warns of a download whose content is much older than the download itself, as from a stale mirror.
 func warnOfOldRecords(s *session, snapshots []vuln.Snapshot) {
-	const suspicious = 30 * 24 * time.Hour
 	for _, snapshot := range snapshots {
-		if !snapshot.Modified.IsZero() && snapshot.Downloaded.Sub(snapshot.Modified) > suspicious {
+		if !snapshot.Modified.IsZero() && snapshot.Downloaded.Sub(snapshot.Modified) > vuln.MaxAge {
 			s.warn("the newest advisory in the download for %s is from %s, so the download may be outdated",
 				snapshot.Release, snapshot.Modified.Format(time.DateOnly))
 		}
