@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"iter"
 	"slices"
+	"strings"
 )
 
 // Verdict says whether a machine has a vulnerability. A greater value is worse.
@@ -42,6 +43,8 @@ func NewFilter(id string, tables []*Table) (*Filter, bool) {
 		} else if rec, ok := t.records[f.ID]; ok {
 			f.CVEs = slices.Concat(f.CVEs, rec.cves, rec.named)
 			f.Summary = rec.summary
+		} else if _, ok := t.foreign[f.ID]; ok {
+			f.CVEs = append(f.CVEs, f.ID)
 		}
 	}
 
@@ -92,14 +95,16 @@ func (f *Filter) matchesAnywhere(family string) []match {
 	}
 
 	for _, t := range f.tables {
-		if len(t.families[family]) == 0 {
-			continue
+		var matches []match
+		if len(t.families[family]) > 0 {
+			matches = t.matchesOf(subject{name: family, scope: anyVersion})
 		}
 
-		matches := t.matchesOf(subject{name: family, scope: anyVersion})
 		for _, cve := range f.CVEs {
 			if i, ok := findMatch(matches, cve); ok {
 				found = append(found, match{cve: cve, severity: matches[i].severity})
+			} else if slices.Contains(strings.Fields(t.foreign[cve]), family) {
+				found = append(found, match{cve: cve, severity: Unrated})
 			}
 		}
 	}

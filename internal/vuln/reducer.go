@@ -30,10 +30,16 @@ type reducer struct {
 	hasOwnRecord map[string]bool
 	modified     time.Time
 
+	// families has the families of packages that each CVE affects in any release, as the position of a sorted list.
+	families map[distributionCVE]int32
+
 	// Many rows have equal parts, so drafts refer to them by their positions in texts.
 	texts     []string
 	positions map[string]int32
 }
+
+// distributionCVE is a CVE in all releases of the distribution with an ID.
+type distributionCVE struct{ distribution, cve string }
 
 // draft is a table that is being collected.
 type draft struct {
@@ -54,6 +60,7 @@ func Reduce(ctx context.Context, dump *zip.Reader, wanted []Release) ([]Snapshot
 		wanted:       wanted,
 		drafts:       map[Release]*draft{},
 		hasOwnRecord: map[string]bool{},
+		families:     map[distributionCVE]int32{},
 		positions:    map[string]int32{},
 	}
 
@@ -125,7 +132,54 @@ func (r *reducer) add(osv *osvRecord) error {
 		return nil
 	}
 
+	r.addFamilies(osv, cves)
 	return r.addRows(id, &record{cves: cves, summary: osv.summary()}, r.rowsOf(osv))
+}
+
+// addFamilies notes which packages a record's CVEs affect, even in the releases that are not wanted.
+func (r *reducer) addFamilies(osv *osvRecord, cves []string) {
+	byDistribution := map[string][]string{}
+	for i := range osv.Affected {
+		p := osv.Affected[i].Package
+		if release, _ := releaseOfEcosystem(p.Ecosystem); release != "" {
+			id := release.distribution().id
+			byDistribution[id] = append(byDistribution[id], familyOf(clean(p.Name)))
+		}
+	}
+
+	for id, added := range byDistribution {
+		for _, cve := range cves {
+			key := distributionCVE{id, cve}
+			families := added
+			if known, ok := r.families[key]; ok {
+				families = append(strings.Fields(r.texts[known]), added...)
+			}
+
+			families = slices.Compact(slices.Sorted(slices.Values(families)))
+			r.families[key] = r.intern(strings.Join(families, " "))
+		}
+	}
+}
+
+// foreignLines returns the sorted lines for the CVEs that only the distribution's other releases have. Without them,
+// such a CVE would look like a mistyped ID.
+func (r *reducer) foreignLines(release Release, d *draft) (lines []string) {
+	isOwn := map[string]bool{}
+	for _, rec := range d.records {
+		for _, cve := range rec.cves {
+			isOwn[cve] = true
+		}
+	}
+
+	id := release.distribution().id
+	for key, families := range r.families {
+		if key.distribution == id && !isOwn[key.cve] {
+			lines = append(lines, foreignPrefix+key.cve+"\t"+r.texts[families]+"\n")
+		}
+	}
+
+	slices.Sort(lines)
+	return lines
 }
 
 // addRows adds a record with its rows to the drafts of their releases.
@@ -263,7 +317,8 @@ func (r *reducer) finish(release Release) Snapshot {
 	delete(r.drafts, release)
 	s := Snapshot{Release: release, Modified: r.modified}
 	text := bytes.NewBufferString(tableHeader + string(release) + "\n")
-	text.Grow(d.size)
+	foreign := strings.Join(r.foreignLines(release, d), "")
+	text.Grow(d.size + len(foreign))
 	for _, id := range slices.Sorted(maps.Keys(d.records)) {
 		rec := record{summary: d.records[id].summary}
 		for _, cve := range d.records[id].cves {
@@ -278,6 +333,7 @@ func (r *reducer) finish(release Release) Snapshot {
 		text.WriteString(rec.line(id))
 	}
 
+	text.WriteString(foreign)
 	for _, name := range slices.Sorted(maps.Keys(d.rows)) {
 		slices.SortFunc(d.rows[name], func(a, b draftRow) int {
 			return cmp.Or(strings.Compare(r.texts[a.id], r.texts[b.id]), strings.Compare(r.texts[a.rest], r.texts[b.rest]))

@@ -12,11 +12,13 @@ import (
 // MaxTableBytes is the maximum size of a table's text.
 const MaxTableBytes = 64 << 20
 
-// A table's text has a header, a line for each record, and then a line for each package that is followed by the
-// package's rows. Tabs separate the fields of a line, and spaces the items of a list.
+// A table's text has a header, a line for each record, a line for each CVE that only other releases have, and then a
+// line for each package that is followed by the package's rows. Tabs separate the fields of a line, and spaces the
+// items of a list.
 const (
 	tableHeader   = "muster-advisories\t1\t" // RELEASE
 	recordPrefix  = "A\t"                    // ID, CVES, NAMED CVES, SUMMARY
+	foreignPrefix = "F\t"                    // CVE, FAMILIES OF PACKAGES
 	packagePrefix = "P\t"                    // NAME
 	rowPrefix     = "R\t"                    // ID, SEVERITY, INTRODUCED, FIXED, LAST AFFECTED, STREAMS
 )
@@ -69,6 +71,7 @@ type Table struct {
 	summaries     map[string]string   // by CVE
 	sections      map[string]string   // the lines of a package's rows, by name
 	families      map[string][]string // the names of the packages, by familyOf
+	foreign       map[string]string   // the list of affected families, by CVE that only other releases have
 	hasOwnRecords bool
 
 	cache cache
@@ -98,9 +101,13 @@ func (t *Table) UnmarshalBinary(data []byte) error {
 	t.summaries = map[string]string{}
 	t.sections = map[string]string{}
 	t.families = map[string][]string{}
+	t.foreign = map[string]string{}
 	parts := strings.Split("\n"+text, "\n"+packagePrefix)
 	for line := range strings.Lines(parts[0]) {
-		if line != "\n" && !t.addRecord(line) {
+		if rest, isForeign := strings.CutPrefix(line, foreignPrefix); isForeign {
+			cve, families, _ := strings.Cut(rest, "\t")
+			t.foreign[cve] = families
+		} else if line != "\n" && !t.addRecord(line) {
 			return fmt.Errorf("the table has the invalid line %.80q", line)
 		}
 	}
