@@ -1,6 +1,7 @@
 package inventory
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path/filepath"
@@ -31,9 +32,10 @@ func foreignOrigin(release osrelease.Release, origin, codename string) string {
 const noRepository = "in no repository"
 
 // addAptOrigins sets the origin of the packages whose installed version only foreign repositories offer, and of those
-// that no repository has at all. If only the version is missing, it is usually just outdated, so it counts as the
-// distribution's.
-func (l Linux) addAptOrigins(ctx context.Context, release osrelease.Release, packages []patch.Package) error {
+// that the release doesn't have at all. If only the version is missing, it is usually just outdated, so it counts as
+// the distribution's.
+func (l Linux) addAptOrigins(ctx context.Context, release osrelease.Release, doc *patch.Sources) error {
+	packages := doc.Packages
 	indexes, _ := filepath.Glob(l.Root + "/var/lib/apt/lists/*Release") // the pattern is valid
 	if len(packages) == 0 || len(indexes) == 0 {
 		return nil
@@ -67,7 +69,8 @@ func (l Linux) addAptOrigins(ctx context.Context, release osrelease.Release, pac
 		outputs = append(outputs, r.Stdout)
 	}
 
-	origins := parseOrigins(parseRepositories(release, outputs[0]), outputs[1])
+	origins, hasIndex := parseOrigins(parseRepositories(release, outputs[0]), outputs[1])
+	doc.HasIndex = hasIndex
 	for i := range packages {
 		packages[i].Origin = origins[packages[i].Name]
 	}
@@ -94,10 +97,12 @@ func parseRepositories(release osrelease.Release, text string) map[string]string
 	return repositories
 }
 
-// parseOrigins returns the origins of the installed versions in the output of apt-cache policy, by package name.
-func parseOrigins(repositories map[string]string, text string) map[string]string {
-	origins := map[string]string{}
-	isOffered := map[string]bool{}
+// parseOrigins returns the origins of the installed versions in the output of apt-cache policy, by package name. It
+// also reports whether apt has the release's main index.
+func parseOrigins(repositories map[string]string, text string) (origins map[string]string, hasIndex bool) {
+	origins = map[string]string{}
+	isInRelease := map[string]bool{}
+	offeredBy := map[string]string{} // the origin of any version
 	var names []string
 	name := ""
 	isInstalled := false
@@ -112,20 +117,21 @@ func parseOrigins(repositories map[string]string, text string) map[string]string
 			isInstalled = strings.HasPrefix(line, " *** ")
 		case strings.HasSuffix(index, "/dpkg/status"):
 		default:
-			isOffered[name] = true
+			offeredBy[name] = repositories[index]
+			isInRelease[name] = isInRelease[name] || repositories[index] == ""
 			if isInstalled && (!hasOrigin || repositories[index] == "") {
 				origins[name] = repositories[index]
 			}
 		}
 	}
 
-	// Without the distribution's main index, every package would look like a leftover. So would an outdated kernel, whose
-	// packages have the version in their names.
+	// Without the distribution's main index, every package would look like a leftover.
+	hasIndex = isInRelease["base-files"]
 	for _, name := range names {
-		if isOffered["base-files"] && !isOffered[name] && !strings.HasPrefix(name, "linux-") {
-			origins[name] = noRepository
+		if hasIndex && !isInRelease[name] && !patch.MayLeaveIndex(name) {
+			origins[name] = cmp.Or(origins[name], offeredBy[name], noRepository)
 		}
 	}
 
-	return origins
+	return origins, hasIndex
 }

@@ -50,7 +50,7 @@ func (l Linux) addDebianSources(ctx context.Context, release osrelease.Release, 
 		return err
 	}
 
-	return l.addAptOrigins(ctx, release, doc.Packages)
+	return l.addAptOrigins(ctx, release, doc)
 }
 
 // addSource adds a package to doc. It omits what the source has in common with the binary package.

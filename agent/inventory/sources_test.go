@@ -114,7 +114,8 @@ func TestOnlyAVersionFromForeignRepositoriesAloneHasAnOrigin(t *testing.T) {
 		" *** 2 500\n        500 file:/srv/copy ./ Packages\n":             "",
 		" *** 2 500\n        500 http://next trixie/main amd64 Packages\n": "Debian trixie",
 	} {
-		if got := parseOrigins(repositories, "web:\n  Installed: 2\n  Version table:\n"+table)["web"]; got != want {
+		origins, _ := parseOrigins(repositories, "web:\n  Installed: 2\n  Version table:\n"+table)
+		if got := origins["web"]; got != want {
 			t.Errorf("got %q, want %q for\n%s", got, want, table)
 		}
 	}
@@ -128,11 +129,18 @@ func TestPackageThatNoRepositoryHasIsALeftover(t *testing.T) {
 		policy    = "old" + installed + "linux-image-6.1.0-9-amd64" + installed + "base-files" + installed
 	)
 
-	if got := parseOrigins(nil, policy+offered); len(got) != 1 || got["old"] != noRepository {
+	if got, hasIndex := parseOrigins(nil, policy+offered); !hasIndex || len(got) != 1 || got["old"] != noRepository {
 		t.Errorf("the origins are %q", got)
 	}
 
-	if got := parseOrigins(nil, policy); len(got) > 0 {
+	const previous = "http://own bullseye/main amd64 Packages"
+	outdated := "libssl1.1" + installed + "     2 500\n        500 " + previous + "\n"
+	repositories := map[string]string{previous: "Debian bullseye"}
+	if got, _ := parseOrigins(repositories, outdated+policy+offered); got["libssl1.1"] != "Debian bullseye" {
+		t.Errorf("with the previous release's index too, the origins are %q", got)
+	}
+
+	if got, hasIndex := parseOrigins(nil, policy); hasIndex || len(got) > 0 {
 		t.Errorf("without the distribution's index, the origins are %q", got)
 	}
 }

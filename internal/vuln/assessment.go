@@ -142,13 +142,14 @@ func (t *Table) assess(doc patch.Sources) *Assessment {
 		return a
 	}
 
+	isIndexed := indexedNames(doc)
 	doc.OldCode = slices.Clone(doc.OldCode)
 	for i := range doc.OldCode {
 		old := &doc.OldCode[i].Package
-		old.Origin = t.originOf(*old, nil)
+		old.Origin = t.originOf(*old, nil, isIndexed[old.Name])
 	}
 
-	bySource := t.group(doc)
+	bySource := t.group(doc, isIndexed)
 	work := 0
 	for source, e := range bySource {
 		if e.isTooLarge() {
@@ -186,8 +187,8 @@ func (t *Table) assess(doc patch.Sources) *Assessment {
 	return a
 }
 
-// group returns the exposures of a machine by source, without their matches.
-func (t *Table) group(doc patch.Sources) map[string]*exposure {
+// group returns the exposures of a machine by source, without their matches. isIndexed is from indexedNames.
+func (t *Table) group(doc patch.Sources, isIndexed map[string]bool) map[string]*exposure {
 	bySource := map[string]*exposure{}
 	exposureOf := func(p patch.Package) (e *exposure, isKernel bool) {
 		source, isKernel := kernelSource(p)
@@ -201,7 +202,7 @@ func (t *Table) group(doc patch.Sources) map[string]*exposure {
 	byName := make(map[string]patch.Package, len(doc.Packages))
 	newest := newestVersions(doc.Packages)
 	for _, p := range doc.Packages {
-		p.Origin = t.originOf(p, newest)
+		p.Origin = t.originOf(p, newest, isIndexed[p.Name])
 		byName[p.Name] = p
 		e, isKernel := exposureOf(p)
 		e.installed = append(e.installed, p)

@@ -32,18 +32,30 @@ var versionInName = regexp.MustCompile(`-?\d[\d.]*`)
 func familyOf(name string) string { return versionInName.ReplaceAllLiteralString(name, "") }
 
 // originOf returns where a package comes from, or "" if the table's advisories apply to it. newest has the highest
-// installed version of each source package.
-func (t *Table) originOf(p patch.Package, newest map[string]string) string {
+// installed version of each source package, and isIndexed means that the release is known to have the package.
+func (t *Table) originOf(p patch.Package, newest map[string]string, isIndexed bool) string {
 	switch {
 	case strings.Contains(p.Version, "~bpo"):
 		return backports
 	case p.Origin != "":
 		return p.Origin
-	case t.namesOtherRelease(p.Version), t.isLeftOver(p, newest):
+	case t.namesOtherRelease(p.Version), !isIndexed && t.isLeftOver(p, newest):
 		return otherRelease
 	}
 
 	return ""
+}
+
+// indexedNames returns the set of the installed packages that the machine has found in its release's index.
+func indexedNames(doc patch.Sources) map[string]bool {
+	names := map[string]bool{}
+	for _, p := range doc.Packages {
+		if doc.HasIndex && p.Origin == "" && !patch.MayLeaveIndex(p.Name) {
+			names[p.Name] = true
+		}
+	}
+
+	return names
 }
 
 // namesOtherRelease reports whether a version says that it was built for another release of the distribution.
@@ -93,7 +105,7 @@ func newestVersions(packages []patch.Package) map[string]string {
 
 // kernelOrigin is like originOf, for the package of the running kernel.
 func (t *Table) kernelOrigin(p patch.Package) string {
-	origin := t.originOf(p, nil)
+	origin := t.originOf(p, nil, false)
 	switch {
 	case p.Name == "":
 		return unpackagedKernel

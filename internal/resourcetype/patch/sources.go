@@ -19,6 +19,10 @@ type Sources struct {
 	Kernel   *Kernel   `json:"kernel,omitempty"` // nil in a container
 	OldCode  []OldCode `json:"oldCode,omitempty"`
 
+	// HasIndex means that apt has the release's main index. A package that the release lacks then has an Origin, unless
+	// MayLeaveIndex is true for it.
+	HasIndex bool `json:"hasIndex,omitempty"`
+
 	// InstallTimes has the time at which each package was last installed, by name. It stays on the machine.
 	InstallTimes map[string]time.Time `json:"-"`
 }
@@ -32,6 +36,10 @@ type Package struct {
 	Origin        string `json:"origin,omitempty"`        // repository or vendor, unless that is the distribution
 	Module        string `json:"module,omitempty"`        // module stream, such as nginx:1.24
 }
+
+// MayLeaveIndex reports whether a package can disappear from apt's index just because it is outdated. A kernel's
+// packages do, because they have the version in their names.
+func MayLeaveIndex(name string) bool { return strings.HasPrefix(name, "linux-") }
 
 // Kernel is the running kernel.
 type Kernel struct {
