@@ -121,3 +121,34 @@ func TestEndOfLifeFollowsTheSchedules(t *testing.T) {
 		}
 	}
 }
+
+func TestPackageInAptsIndexIsNoLeftoverWhateverItsName(t *testing.T) {
+	t.Parallel()
+	doc := installed("libx264-164 2 x264")
+	doc.HasIndex = true
+	doc.OldCode = []patch.OldCode{{Package: pkg("libx264-164 1 x264"), Units: []string{"video.service"}}}
+	if a, _ := verdictsOf(t, "Debian:12/x265", doc); a.HasUncovered {
+		t.Errorf("the findings are %q", statesOf(a))
+	}
+
+	// The index says nothing about a package that still runs after its removal.
+	doc.OldCode[0].Package = pkg("php7.4-fpm 7.4.3-4 php7.4")
+	if _, verdicts := verdictsOf(t, "Debian:12/php8.2", doc); verdicts[0] != vuln.Unknown {
+		t.Errorf("with a removed package, the verdict is %d", verdicts[0])
+	}
+}
+
+func TestCVEOfAnotherReleaseClearsOnlyTheReleasesOwnPackages(t *testing.T) {
+	t.Parallel()
+	table := tableOf(t, vulntest.Record("CVE-2024-0001", "", "Debian:12/tls/2"),
+		vulntest.Record("CVE-2024-0002", "", "Debian:13/xz/5.6.2-1"))
+	for text, want := range map[string]vuln.Verdict{
+		"xz 5.4.1-1":         vuln.NotAffected,
+		"xz 5.6.0-1~bpo12+1": vuln.Unknown,
+		"tls 3-1~bpo12+1":    vuln.NotAffected,
+	} {
+		if got := verdictOn(t, table, "CVE-2024-0002", installed(text)); got != want {
+			t.Errorf("%s: the verdict is %d, want %d", text, got, want)
+		}
+	}
+}

@@ -120,3 +120,134 @@ func TestFullyUpdatedHostHasNoVulnerability(t *testing.T) {
 		t.Errorf("only %d kinds of hosts were tried", len(hosts))
 	}
 }
+
+func debianSample(t *testing.T) *vuln.Table {
+	t.Helper()
+	snapshots, err := vuln.ReadFile(t.Context(), testenv.Shared(t, "advisories/debian.zip"), []vuln.Release{"debian:12"})
+	must(t, err)
+	return decode(t, snapshots[0])
+}
+
+func verdictOn(t *testing.T, table *vuln.Table, id string, doc patch.Sources) vuln.Verdict {
+	t.Helper()
+	filter, ok := vuln.NewFilter(id, []*vuln.Table{table})
+	if !ok {
+		t.Fatalf("the table for %s doesn't know %s", table.Release, id)
+	}
+
+	return filter.Verdict(assess(table, doc))
+}
+
+func TestDebianHostHasTheFindingsThatDpkgComputes(t *testing.T) {
+	t.Parallel()
+	table := debianSample(t)
+	doc := installed(sampleLines(t, "debian-packages.txt")...)
+	doc.HasIndex = true
+	if a := assess(table, doc); a.HasUncovered {
+		t.Errorf("some of Debian's own packages are not covered: %q", statesOf(a))
+	}
+
+	want := sampleLines(t, "debian-expected.txt")
+	var got []string
+	for _, p := range doc.Packages {
+		for _, finding := range cvesOf(assess(table, patch.Sources{Packages: []patch.Package{p}})) {
+			got = append(got, p.Name+strings.TrimPrefix(finding, p.Source))
+		}
+	}
+
+	slices.Sort(got)
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
+		t.Errorf("got  %q\nwant %q", got, want)
+	}
+}
+
+func TestBackdoorInXZDoesNotAffectDebian12(t *testing.T) {
+	t.Parallel()
+	got := verdictOn(t, debianSample(t), "CVE-2024-3094", installed("liblzma5 5.4.1-0.2 xz-utils"))
+	if got != vuln.NotAffected {
+		t.Errorf("the verdict is %d", got)
+	}
+}
+
+// ubuntuEntry is what one of Ubuntu's records says about a package in a release.
+type ubuntuEntry struct {
+	Package  struct{ Ecosystem, Name string }
+	Versions []string
+	Ranges   []struct{ Events []struct{ Fixed string } }
+}
+
+// verdicts returns the correct verdict for each version that the entry names.
+func (e ubuntuEntry) verdicts() map[string]vuln.Verdict {
+	want := map[string]vuln.Verdict{}
+	for _, version := range e.Versions {
+		want[version] = vuln.Affected
+	}
+
+	for _, r := range e.Ranges {
+		for _, event := range r.Events {
+			want[event.Fixed] = vuln.NotAffected
+		}
+	}
+
+	delete(want, "")
+	return want
+}
+
+// ubuntuEntries returns the entries of the records about single CVEs that are not withdrawn, by ID.
+func ubuntuEntries(t *testing.T, path string) map[string][]ubuntuEntry {
+	dump, err := zip.OpenReader(path)
+	must(t, err)
+	defer dump.Close()
+
+	entries := map[string][]ubuntuEntry{}
+	for _, file := range dump.File {
+		var record struct {
+			ID, Withdrawn string
+			Affected      []ubuntuEntry
+		}
+
+		content, err := file.Open()
+		must(t, err)
+		must(t, json.NewDecoder(content).Decode(&record))
+		if record.Withdrawn == "" && strings.Contains(record.ID, "CVE") {
+			entries[record.ID] = record.Affected
+		}
+	}
+
+	return entries
+}
+
+func TestVersionsThatUbuntuListsAreAffectedAndItsFixesAreNot(t *testing.T) {
+	t.Parallel()
+	path := testenv.Shared(t, "advisories/ubuntu.zip")
+	snapshots, err := vuln.ReadFile(t.Context(), path, nil)
+	must(t, err)
+	tables := map[string]*vuln.Table{}
+	for _, s := range snapshots {
+		tables[string(s.Release)] = decode(t, s)
+	}
+
+	toRelease := strings.NewReplacer("Ubuntu", "ubuntu", ":Pro", "", ":LTS", "")
+	tried := 0
+	for id, entries := range ubuntuEntries(t, path) {
+		for _, e := range entries {
+			// Only a running kernel counts, and the records don't name its binary package.
+			table := tables[toRelease.Replace(e.Package.Ecosystem)]
+			if table == nil || strings.HasPrefix(e.Package.Name, "linux") {
+				continue
+			}
+
+			for version, want := range e.verdicts() {
+				tried++
+				if got := verdictOn(t, table, id, installed(e.Package.Name+" "+version)); got != want {
+					t.Errorf("%s in %s %s: the verdict is %d, want %d", id, e.Package, version, got, want)
+				}
+			}
+		}
+	}
+
+	if tried < 100 {
+		t.Errorf("only %d versions were tried", tried)
+	}
+}
