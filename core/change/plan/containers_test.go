@@ -88,3 +88,29 @@ func TestRenamedContainerFreesItsPortFirst(t *testing.T) {
 	w.Do(withEntries(w, entry("containers", "new", attributes)))
 	expectSteps(w, "release containers old, apply containers new")
 }
+
+func TestPlanWarnsIfTwoApplicationsWriteToOneVolume(t *testing.T) {
+	t.Parallel()
+	w := coretest.NewSynced(t)
+	mounting := func(name, volumes string) string {
+		return entry("containers", name, shopImage+`, "volumes": [`+volumes+`]`)
+	}
+
+	wiki := mounting("wiki-db", `"pgdata:/d", "assets:/a:ro", "/run/x:/x"`)
+	w.App(`{"name": "wiki", "format": 2, "resources": [` + wiki + `]}`)
+	w.Do(w.Install(w.HostID, "wiki"))
+	w.Finish(w.HostID)
+	for volumes, want := range map[string]int{
+		`"pgdata:/data:Z"`:    1,
+		`"${'pg'}data:/data"`: 1,
+		`"pgdata:/data:Z,ro"`: 0,
+		`"assets:/a"`:         0,
+		`"/run/x:/x"`:         0,
+		`"own:/d"`:            0,
+	} {
+		shown := planOf(w, mounting("db", volumes), mounting("backup", `"own:/d"`))
+		if strings.Count(shown, "write to the") != want || strings.Count(shown, "the volume pgdata") != want {
+			t.Errorf("%s: want %d warnings in %s", volumes, want, shown)
+		}
+	}
+}

@@ -159,7 +159,7 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 		OrderNum:    c.OrderNum,
 		Description: c.Description,
 		Tasks:       []model.PlanTask{},
-		Warnings:    slices.Concat(c.Warnings, tagWarnings(c.Tasks), o.rebootWarnings(c.Tasks)),
+		Warnings:    slices.Concat(c.Warnings, tagWarnings(c.Tasks), o.volumeWarnings(c.Tasks), o.rebootWarnings(c.Tasks)),
 		Conflict:    c.Conflict,
 		Risk:        describeRisk(c.Tasks),
 	}
