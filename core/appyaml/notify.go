@@ -169,6 +169,7 @@ func (n *notifier) service(item *yamldoc.Node, name string) string {
 	}
 
 	service := item.NewObject()
+	service.Implied = true
 	service.Set("name", item.NewScalar(name))
 	n.appendTo("services", service)
 	n.services[name] = true

@@ -502,3 +502,15 @@ func TestSecretInAFileWithTheDefaultModeIsAWarning(t *testing.T) {
 		warning+" web.yaml:2…every user of the host can read the secret pin in /a")
 	expect(t, checkRole(t, `files: [{path: /a, content: "${pin}", mode: "600"}]`, setting))
 }
+
+func TestListedServiceIsKnownOnTheLineThatNotifiesIt(t *testing.T) {
+	t.Parallel()
+	const site = `site: s
+environments: {Dev: {}}
+applications:
+  web: {services: [{name: dd, enabled: null}], files: [{path: /a, content: a, notify: [restart dd, restart other]}]}
+roles:
+  all: {hosts: "*", applications: [web]}
+`
+	expect(t, check(t, "muster.yaml", site), warning+"…nothing in this site has the service other")
+}

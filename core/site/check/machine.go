@@ -257,19 +257,11 @@ var baseService = regexp.MustCompile(`^(systemd-|sshd?\b|crond?\b|rsyslog|networ
 // checkNotifiedServices warns about a service that only appears in "notify". In Ansible that word is the name of a
 // handler, which often differs from the name of its service.
 func (c *checker) checkNotifiedServices(app *application) {
-	notified := map[string]bool{}
-	for _, handler := range app.Node.List("handlers") {
-		for _, action := range handler.List("do") {
-			notified[action.At()+action.Get("resource").Text()] = true
-		}
-	}
-
 	doc := &app.row.Document
 	for i, service := range doc.Services {
-		// The service that "notify" adds has the position of that action.
 		node := app.Node.List("services")[i]
 		name := service.Name
-		if node.Get("enabled") != nil || !notified[node.At()+"service://"+name] || resourcetype.IsTemplate(name) {
+		if !node.Implied || resourcetype.IsTemplate(name) {
 			continue
 		}
 

@@ -23,6 +23,9 @@ type Node struct {
 	Blank bool   // nothing is written, not even null
 	Block bool   // the string's lines follow Line in File unchanged, as after "|"
 
+	// Implied means that the document lacks the node, which was added for something else at its position.
+	Implied bool
+
 	Scalar any
 	Items  []*Node
 	Keys   []string
