@@ -105,6 +105,10 @@ func (c Access) checkQuestion(q wire.Question) error {
 
 // checkExecution returns why the machine refuses the payload of an execution.
 func (c Access) checkExecution(e wire.Execution) error {
+	if e.Kind == wire.ExecuteHealth { // only a change can have brought a check to the machine
+		return c.Allow.Check(allow.Changes)
+	}
+
 	var cmd wire.Command
 	if unknown, err := wire.DecodeKnown(e.Payload, &cmd); e.Kind != wire.ExecuteCommand || unknown != "" || err != nil {
 		return c.check(e.Payload)

@@ -12,7 +12,7 @@ import (
 // newExecutions returns the runner for work that must happen at most once, such as the commands of "muster run". It
 // runs them through the "executables" resource type.
 func newExecutions(a *Agent, supervisors *once.Supervisors) *once.Runner {
-	executors := map[string]once.Executor{}
+	executors := map[string]once.Executor{wire.ExecuteHealth: rechecker{a}}
 	if programs, ok := a.types.Get("executables").(once.Programs); ok {
 		executors[wire.ExecuteCommand] = once.Commands{Programs: programs}
 	}

@@ -20,6 +20,10 @@ const (
 // ExecuteCommand is the kind of execution whose payload is a Command.
 const ExecuteCommand = "command"
 
+// ExecuteHealth is the kind of execution in which an agent runs the health checks of its services. It succeeds once the
+// server has received their drift, whether or not they are healthy. Its payload is an empty object.
+const ExecuteHealth = "health"
+
 // Execution offers an agent work that must not be done twice. The agent responds with a Claim, and only starts after it
 // receives a Grant. The offer is repeated until the outcome is recorded, so the outcome needs no receipt.
 type Execution struct {
