@@ -94,6 +94,9 @@ func (c *HostCommand) Line() string {
 // ExecuteCommand is the kind of execution whose payload is a CommandPayload.
 const ExecuteCommand = "command"
 
+// ExecuteHealth is the kind of execution in which an agent runs its health checks, and reports the results as drift.
+const ExecuteHealth = "health"
+
 // CommandPayload is a command as the agent reads it.
 type CommandPayload struct {
 	Argv   []string `json:"argv,omitempty"`

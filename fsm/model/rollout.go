@@ -72,6 +72,9 @@ type RolloutRow struct {
 	// SkipsStuck is set once a user has resumed it while hosts were waiting for something that only a person can fix.
 	SkipsStuck bool `json:"skipsStuck,omitempty"`
 
+	// Dependents is nil unless roles with health checks come after the roles that it changes.
+	Dependents *Dependents `json:"dependents,omitempty"`
+
 	// Environments has the waves of environments that have their own, by id. Their hosts do not count for Waves.
 	Environments map[string]Waves `json:"environments,omitempty"`
 	// Soaks has the default soaks of environments, by ID. Waves.Soak takes precedence.

@@ -705,7 +705,12 @@ func Release(tx *state.Tx, ro *model.RolloutRow) error {
 		}
 	}
 
-	return EnlistOwn(tx, ro)
+	if err := EnlistOwn(tx, ro); err != nil {
+		return err
+	}
+
+	SetDependents(tx, ro, nil)
+	return nil
 }
 
 // Cancel restores the rows that the open revisions of u have written. The hosts that have had their turn keep them.

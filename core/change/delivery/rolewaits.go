@@ -73,7 +73,7 @@ func (o *Roster) IsMissing(envID string, role *model.RoleRow) bool {
 
 	key := [2]string{envID, role.ID}
 	if _, known := o.working[key]; !known {
-		o.working[key] = slices.ContainsFunc(o.hostsOfRole(envID, role.ID), func(host *model.HostRow) bool {
+		o.working[key] = slices.ContainsFunc(o.HostsOfRole(envID, role.ID), func(host *model.HostRow) bool {
 			view := revision.ViewOf(o.r, host.ID)
 			own, ok := state.Get[model.RoleRow](view, role.ID)
 			return ok && plan.HasInstalled(view, own.AppIDs) && !o.AwaitsListing(host.ID)
@@ -83,7 +83,8 @@ func (o *Roster) IsMissing(envID string, role *model.RoleRow) bool {
 	return !o.working[key]
 }
 
-func (o *Roster) hostsOfRole(envID, roleID string) (hosts []*model.HostRow) {
+// HostsOfRole returns the hosts that have a role in an environment, sorted by ID.
+func (o *Roster) HostsOfRole(envID, roleID string) (hosts []*model.HostRow) {
 	for _, id := range state.Keys[model.MembershipRow](o.r, model.MembersOf(roleID)) {
 		if host, ok := state.Get[model.HostRow](o.r, id); ok && host.EnvID() == envID {
 			hosts = append(hosts, host)
@@ -99,11 +100,11 @@ func (o *Roster) Predecessors(env *model.EnvironmentRow, isLater func(hostID str
 	head := revision.Head(o.r, revision.TrackOf(o.r, env.ID))
 	later := lookup.Roles(head, state.Keys[model.RoleRow](head, model.OrderedRolesOf(env.OrgID)))
 	later = slices.DeleteFunc(later, func(role *model.RoleRow) bool {
-		return !slices.ContainsFunc(o.hostsOfRole(env.ID, role.ID), func(h *model.HostRow) bool { return isLater(h.ID) })
+		return !slices.ContainsFunc(o.HostsOfRole(env.ID, role.ID), func(h *model.HostRow) bool { return isLater(h.ID) })
 	})
 
 	for _, id := range rolesBefore(head, later...) {
-		hosts = append(hosts, o.hostsOfRole(env.ID, id)...)
+		hosts = append(hosts, o.HostsOfRole(env.ID, id)...)
 	}
 
 	return hosts
@@ -147,7 +148,7 @@ func (o *Roster) rolesAwaitedBy(envID, roleID string) []string {
 	// ids grows during the loop.
 	ids := []string{roleID}
 	for i := 0; i < len(ids); i++ {
-		for _, host := range o.hostsOfRole(envID, ids[i]) {
+		for _, host := range o.HostsOfRole(envID, ids[i]) {
 			ids = appendNew(ids, o.rolesAwaitedOn(host)...)
 		}
 	}

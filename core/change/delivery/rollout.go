@@ -231,6 +231,11 @@ func (w *write) beginRollout(tx *state.Tx, ro *model.RolloutRow, requested model
 		return false, err
 	}
 
+	// An unreleased rollout knows all its hosts only at its release.
+	if len(ro.Revisions) > 0 && !ro.Unreleased {
+		SetDependents(tx, ro, nil)
+	}
+
 	return true, state.Put(tx, ro)
 }
 

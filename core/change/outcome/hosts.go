@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const leftAlone = "left alone on "
@@ -356,18 +357,14 @@ func (j *judge) judgeDrift(h *host) {
 			j.noteException(h, what, waived)
 		case cmp.Or(modes[resource.ID()], enforcement.Drift) == model.DriftReportOnly:
 			j.noteException(h, what, string(model.DriftReportOnly))
+		case j.hasBroken(h, row):
+			j.addOutage(h, row, " (correct or revert the change to a role that it depends on)", "")
 		case !j.answersFor(h, row.AppID):
 			j.noteException(h, what, j.exclusionReason(h))
 		case hasLimit && (!h.isVisible || row.Since.After(j.scope.DriftBefore)) && !j.followsDelivery(h, row):
 			j.noteException(h, what, "not part of this change")
 		case row.IsOutage():
-			if j.See.Secrets(resolve.HostSecrets(j.State, h.Row.ID)) {
-				row = agents.WithOutput(row)
-			}
-
-			subject := plan.ResourceTitle(row.Type, row.Title())
-			detail := strings.TrimPrefix(row.Message, subject+": ")
-			j.addRepair(h, failed(subject+" does not work on ", j.outageCommand(h, row, resource)), detail)
+			j.addOutage(h, row, "", j.outageCommand(h, row, resource))
 		default:
 			j.addRepair(h, failed(what+" on ", j.repairCommand(h, row.AppID, "drift reapply")), "")
 		}
@@ -381,6 +378,30 @@ func (j *judge) judgeDrift(h *host) {
 	default:
 		j.addRepair(h, failed("unlisted resources drifted on ", hostCommand("host reapply")), "")
 	}
+}
+
+// addOutage records a service that doesn't work. It has either advice, or the command next that repairs it.
+func (j *judge) addOutage(h *host, row *model.DriftRow, advice, next string) {
+	if j.See.Secrets(resolve.HostSecrets(j.State, h.Row.ID)) {
+		row = agents.WithOutput(row)
+	}
+
+	subject := plan.ResourceTitle(row.Type, row.Title())
+	c := failed(subject+" does not work on ", next)
+	c.after = advice
+	j.addRepair(h, c, strings.TrimPrefix(row.Message, subject+": "))
+}
+
+// hasBroken reports whether drift is a failing health check for which one of the scope's deliveries has failed. A
+// stopped service doesn't count, because it stays down after a revert if the scope doesn't repair its host.
+func (j *judge) hasBroken(h *host, row *model.DriftRow) bool {
+	observed, _ := resourcetype.ParseObject(row.Observed) // it is empty if it was too large
+	if !j.isDeployment() || observed[resourcetype.Unhealthy] == nil {
+		return false
+	}
+
+	key := rollout.BreakerOf(j.State, row)
+	return key != "" && j.hasDelivered(h, key)
 }
 
 // outageCommand returns the command that repairs a service. Only a command that names a waived resource touches it.

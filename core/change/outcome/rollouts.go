@@ -81,6 +81,7 @@ func (j *judge) judgeProgress(
 		j.addHidden(verdictOf(p.Hidden), show)
 	}
 
+	hasBrokenDependents := j.judgeDependents(p)
 	isActive := p.State.Open() && p.State != model.RolloutStopped
 	switch {
 	case isActive && !p.Blocked:
@@ -96,7 +97,7 @@ func (j *judge) judgeProgress(
 				j.add(j.blockedCause(p.ID, p.State, h), h.Reason, fullName(h))
 			}
 		}
-	case p.Failed > 0 && decision == "":
+	case p.Failed > 0 && decision == "", hasBrokenDependents:
 	case p.State == model.RolloutReverted:
 		j.add(failed("rollout "+p.ID+" was reverted", ""), "")
 	case p.State == model.RolloutStopped:
@@ -104,6 +105,26 @@ func (j *judge) judgeProgress(
 	case p.State != model.RolloutSucceeded || p.Counts.Canceled > 0:
 		j.add(failed("the rollout has not reached all its hosts", ""), p.Reason)
 	}
+}
+
+// judgeDependents records what the health checks of a rollout's dependent roles have found, and reports whether they
+// have failed the rollout.
+func (j *judge) judgeDependents(p model.RolloutProgress) bool {
+	ro, ok := state.Get[model.RolloutRow](j.State, model.RolloutKey(j.OrgID, p.ID))
+	if !ok || ro.Outcome != "" {
+		return false
+	}
+
+	if reason := j.BrokenReason(ro); reason != "" {
+		j.add(failed(reason, ""), "")
+		return true
+	}
+
+	if reason := j.UncheckedReason(ro); reason != "" {
+		j.add(warning(reason), "")
+	}
+
+	return false
 }
 
 func fullName(h model.RolloutHost) string { return h.Environment + "/" + h.Host }
@@ -184,6 +205,10 @@ func (j *judge) judgeOpenRollout(open rollout.Unfinished) {
 	}
 
 	c := running("rollout " + open.ID + " is not released yet")
+	if open.Dependents != nil {
+		c = running("rollout " + open.ID + " has not finished")
+	}
+
 	if open.State == model.RolloutStopped {
 		c = failed("rollout "+open.ID+" has stopped", j.continueCommand(open))
 	} else if open.IsBlocked {

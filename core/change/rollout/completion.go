@@ -41,6 +41,10 @@ func (v Viewer) isBlocked(s status, holders []*model.RolloutHostRow) bool {
 		return false
 	}
 
+	if s.checksDependents {
+		return s.Halt == model.RolloutPaused
+	}
+
 	if len(holders) == 0 {
 		return s.Unreleased && (len(s.Windows) > 0 || s.Halt == model.RolloutPaused)
 	}
@@ -226,7 +230,7 @@ func (v Viewer) ListUnfinished() (all []Unfinished) {
 
 // isCatchingUp returns model.Rollout.CatchingUp for an open rollout.
 func (s status) isCatchingUp(r state.Reader) bool {
-	isDelivering := s.isReleased() && s.Halt == "" && !s.planning
+	isDelivering := s.isReleased() && s.Halt == "" && !s.planning && !s.checksDependents
 	return isDelivering && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
 		if !s.stateOf(row).Open() {
 			return false

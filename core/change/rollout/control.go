@@ -34,6 +34,7 @@ type status struct {
 	action     Action
 
 	earlierAssignments []*model.UnreleasedRow // see delivery.EarlierAssignments
+	checksDependents   bool                   // the result of isRoundDue, for all hosts
 }
 
 // load reads the hosts of a rollout. An open rollout from before a restore is presented as paused, even though its
@@ -47,6 +48,7 @@ func load(r state.Reader, ro *model.RolloutRow) status {
 	}
 	s.earlierAssignments = delivery.EarlierAssignments(r, ro)
 
+	s.checksDependents = s.isRoundDue(r)
 	s.allSkipped = ro.Workflow != nil && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
 		return row.State != model.RolloutSkipped || hadNothingToDo(ro, row)
 	})
@@ -101,7 +103,8 @@ func (s status) has(want model.RolloutState) bool {
 // state derives the state of the rollout from its hosts. A stopped rollout still counts as running until its running
 // hosts have finished.
 func (s status) state() model.RolloutState {
-	running := s.has(model.RolloutRunning) || slices.ContainsFunc(s.rows, s.retries) || s.isRecovering()
+	running := s.has(model.RolloutRunning) || slices.ContainsFunc(s.rows, s.retries) || s.isRecovering() ||
+		s.checksDependents
 	open := s.planning || s.Unreleased || running || s.has(model.RolloutPending)
 	switch {
 	case open && (s.Halt == model.RolloutPaused || (s.Halt == model.RolloutStopped && !running)):
@@ -110,7 +113,7 @@ func (s status) state() model.RolloutState {
 		return model.RolloutRunning
 	case s.Outcome != "":
 		return s.Outcome
-	case s.has(model.RolloutFailed) || s.allSkipped:
+	case s.has(model.RolloutFailed) || s.allSkipped || len(s.BrokenDependents()) > 0:
 		return model.RolloutFailed
 	case s.has(model.RolloutCanceled):
 		return model.RolloutCanceled

@@ -277,12 +277,16 @@ func (v Viewer) describe(all, visible status) model.Rollout {
 	}
 
 	if doc.State.Open() {
-		doc.Reason = v.openReason(all, visible, doc.State)
+		doc.Reason = cmp.Or(v.openReason(all, visible, doc.State), v.BrokenReason(all.RolloutRow))
 		doc.CatchingUp = visible.isCatchingUp(v.State)
 		return doc
 	}
 
 	doc.Ended = model.FormatTime(ended)
+	if visible.Outcome == "" {
+		doc.Reason = cmp.Or(v.BrokenReason(all.RolloutRow), v.UncheckedReason(all.RolloutRow))
+	}
+
 	if visible.allSkipped && visible.Outcome == "" {
 		doc.Reason = allSkipped
 	}
@@ -345,6 +349,8 @@ func (v Viewer) openReason(all, s status, current model.RolloutState) string {
 		return repairedReason
 	case current == model.RolloutStopped || current == model.RolloutPaused:
 		return s.Reason
+	case s.checksDependents:
+		return checkingDependents
 	case len(s.Windows) > 0 && !all.has(model.RolloutPending) && !all.has(model.RolloutRunning):
 		return "it is released when the next maintenance window opens"
 	}
@@ -701,9 +707,9 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 	out.Pending = out.Counts.Pending + out.Counts.Running
 	out.Processed = out.Hosts - out.Pending
 
-	// More hosts may follow, so the rollout must not look finished.
-	awaitsRelease := visible.Unreleased && out.Pending == 0 && out.State != model.RolloutStopped
-	if awaitsRelease || (visible.planning && visible.Action == nil && visible.Unlisted == 0) {
+	// More hosts or checks may follow, so the rollout must not look finished.
+	awaitsLeader := (visible.Unreleased || all.checksDependents) && out.Pending == 0 && out.State != model.RolloutStopped
+	if awaitsLeader || (visible.planning && visible.Action == nil && visible.Unlisted == 0) {
 		out.Pending++
 	}
 

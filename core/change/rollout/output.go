@@ -121,7 +121,7 @@ func (v Viewer) Execution(ro *model.RolloutRow, hostID, step string) (*model.Exe
 func (v Viewer) executionsByHost(ro *model.RolloutRow) map[string][]*model.ExecutionRow {
 	executions := map[string][]*model.ExecutionRow{}
 	for _, e := range state.List[model.ExecutionRow](v.State, model.ObjectsOf(ro.Key())) {
-		if e.On == "" || v.mayAt(v.mayExecute, e.On) {
+		if e.Kind != model.ExecuteHealth && (e.On == "" || v.mayAt(v.mayExecute, e.On)) {
 			executions[e.HostID] = append(executions[e.HostID], e)
 		}
 	}

@@ -160,6 +160,11 @@ func (s status) problemIn(
 		return "is still being planned"
 	}
 
+	isInSource := func(role model.DependentRole) bool { return role.EnvID == env.ID }
+	if s.checksDependents && slices.ContainsFunc(s.Dependents.Roles, isInSource) {
+		problem = "has not finished, because " + checkingDependents
+	}
+
 	rows := s.where(func(row *model.RolloutHostRow) bool {
 		return row.EnvID == env.ID && delivery.HasMachine(r, row.HostID)
 	})

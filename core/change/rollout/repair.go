@@ -114,6 +114,7 @@ func (p *Repairs) newRollout(tx *state.Tx, waves model.Waves) (_ *model.RolloutR
 	ro.Paced = true
 	ro.Soaks = delivery.DefaultSoaks(tx.Untracked(), ro)
 	delivery.SetWaves(tx.Untracked(), ro, waves, true)
+	delivery.SetDependents(tx, ro, ids)
 	ro.Author = waves.Author
 	ro.Unlisted = len(ids)
 	if ro.Selected, err = state.PutContent(tx, p.OrgID, model.ToJSON(ids)); err != nil {

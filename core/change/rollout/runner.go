@@ -414,6 +414,12 @@ func (s step) apply(tx *state.Tx, decided, current *state.View) (batchResult, er
 	}
 
 	tx.SetActor(ro.Actor)
+	if s.write != nil {
+		if err := s.write(tx); err != nil {
+			return batchResult{}, err
+		}
+	}
+
 	hosts, err := s.applyToHosts(tx, decided, &ro)
 	if err != nil {
 		return batchResult{}, err

@@ -111,6 +111,9 @@ func afterTrigger(r state.Reader, ro model.RolloutRow) step {
 		return step{rollout: &ro}
 	}
 
+	// The dependent roles may need this very run before they work again.
+	write = new(*write)
+	write.Dependents = nil
 	switch writeState := load(r, write).state(); {
 	case writeState.Open():
 		return step{}

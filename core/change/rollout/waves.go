@@ -25,6 +25,8 @@ type step struct {
 	rows []*model.RolloutHostRow
 	// each processes one host. It receives a copy of the row.
 	each func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error
+	// write, if it is set, makes the writes that belong to no host of the rollout.
+	write func(tx *state.Tx) error
 	// finish is set instead of each if an unreleased rollout has no host left that it could start. It receives the hosts
 	// that turn out to need a turn too, and returns what to commit, or nil to wait.
 	finish func(found []string) func(tx *state.Tx, ro *model.RolloutRow) error
@@ -56,6 +58,10 @@ func (w World) next(r state.Reader, s status) step {
 func (w World) nextWork(r state.Reader, s status) step {
 	if next, ok := s.collectResults(r); ok {
 		return next
+	}
+
+	if s.checksDependents && s.Halt != model.RolloutPaused {
+		return s.nextRound(r)
 	}
 
 	if s.Halt == "" && s.hasLostApprover(r) {

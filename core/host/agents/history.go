@@ -106,7 +106,7 @@ func changeResult(c *model.Change) model.RolloutState {
 // command's arguments, which may contain the secrets of other hosts. The audit log has them, masked.
 func recordExecutionInHistory(tx *state.Tx, e *model.ExecutionRow) error {
 	rollout, ok := state.Get[model.RolloutRow](tx.Untracked(), e.Rollout)
-	if !ok || (e.Canceled && e.Token == "") {
+	if !ok || (e.Canceled && e.Token == "") || e.Kind == model.ExecuteHealth { // failed health checks appear as drift
 		return nil
 	}
 
