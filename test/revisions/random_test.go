@@ -102,6 +102,7 @@ func TestRareSequencesKeepTheInvariants(t *testing.T) {
 		"a failed host waits for a stopped return":                  1130741479639357734,
 		"a failed host waits for a stopped release":                 5480924899447778040,
 		"a service misses its stop after a rollback":                7604641716844701143,
+		"an edit is repeated while its revert is open":              14353499004851454634,
 		"a retried rollout removes what another one withholds":      10830238808447152425,
 		"only a future host would repeat a failed combination":      5466355855065685161,
 		"a host fails with a new list, and then loses its reader":   7397845484230376885,

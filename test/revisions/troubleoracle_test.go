@@ -51,14 +51,19 @@ func (o *oracle) checkTasks(m *machine, steps []step) {
 // isReturning reports whether an open rollout brings an application back to a host, whichever view the host has. It
 // ignores the rollout except, which may be nil.
 func (o *oracle) isReturning(m *machine, app string, except *trackedRollout) bool {
-	return slices.ContainsFunc(o.rollouts, func(t *trackedRollout) bool {
-		if t.isOver || t == except {
+	return slices.ContainsFunc(o.rollouts, func(t *trackedRollout) bool { return t != except && o.restores(m, app)(t) })
+}
+
+// restores returns the test of isReturning for one rollout.
+func (o *oracle) restores(m *machine, app string) func(*trackedRollout) bool {
+	return func(t *trackedRollout) bool {
+		if t.isOver {
 			return false
 		}
 
 		p, isKnown := o.placeIn(t, m)
 		return isKnown && !t.revisions[len(t.revisions)-1].mayHave(m) && !p.before.hasApp(m, app) && p.after.hasApp(m, app)
-	})
+	}
 }
 
 // awaitsReturn reports whether a host has missed the removal of an application that is returning.
@@ -124,10 +129,26 @@ func (o *oracle) returnsWithAll(m *machine, app string, except *trackedRollout) 
 func (o *oracle) checkRemovals(m *machine, steps []step) {
 	released := stateOf(o.revisions, func(r *revision) bool { return r.isReleased && r.reaches(m.env) })
 	for _, s := range steps {
-		if app := s.Origin.Application; s.runs("uninstall-") && !released.hasApp(m, app) && o.isReturning(m, app, nil) {
+		app := s.Origin.Application
+		if s.runs("uninstall-") && !released.hasApp(m, app) && slices.ContainsFunc(o.awaitedBy(m), o.restores(m, app)) {
 			o.violated(12, "%s runs the _uninstall handler of %s, which is on its way back", m.name, app)
 		}
 	}
+}
+
+// awaitedBy returns the rollouts for which a machine's open order had to wait if they restore an application.
+//
+// Docs: "A host's turn doesn't wait for a later rollout"
+func (o *oracle) awaitedBy(m *machine) []*trackedRollout {
+	order, _ := state.Find[model.Order](o.db.Local(), model.OpenOrderOf(m.hostID))
+	change, _ := state.Get[model.Change](o.db.Local(), order.ChangeID)
+	for _, t := range o.rollouts {
+		if !t.isOver && slices.Equal(change.Rollouts(), []string{model.RolloutKey(order.OrgID, t.id)}) {
+			return slices.DeleteFunc(slices.Clone(o.rollouts), t.startsBefore)
+		}
+	}
+
+	return o.rollouts
 }
 
 // contradicts reports whether a step is wrong for a host on which its application should have a file. file is "" if the
