@@ -239,8 +239,10 @@ func checkGatePermissions(c *call, tx *state.Tx, at scope, v gate.Verdict) error
 			continue
 		}
 
-		// Whoever adds promoteFrom must be able to revert that. A new environment can be deleted again.
-		joinsPromotion := e.Old != nil && e.Old.PromoteFrom == "" && e.New.PromoteFrom != ""
+		// Whoever adds promoteFrom must be able to revert that. A new environment can be deleted again, and a
+		// site's first apply has no version to return to.
+		isFirstApply := len(state.Created[model.SiteRow](tx)) > 0
+		joinsPromotion := e.Old != nil && e.Old.PromoteFrom == "" && e.New.PromoteFrom != "" && !isFirstApply
 		if e.New.Gates.String() != old.String() || joinsPromotion || gate.LeavesPromotion(tx, e.New.ID) {
 			return model.Errorf(model.Forbidden,
 				"only an administrator of environment %q may change its gates or its promoteFrom", e.New.Name)

@@ -159,6 +159,14 @@ func TestSiteDoesNotOwnAMachineThatOnlyEnrolled(t *testing.T) {
 	e.expect("plan --detailed-exitcode "+e.folder, exitDone, "")
 }
 
+func TestFirstApplyFromCIAddsPromoteFromToAnExistingEnvironment(t *testing.T) {
+	t.Parallel()
+	admin := newShell(t).writeSite()
+	admin.ok("org create acme")
+	admin.ok("env create Live")
+	admin.appliedBy("ci", "deployers").declare("environments: {Lab: {}, Live: {promoteFrom: Lab}}").applyAsPlanned()
+}
+
 func TestOnlyAnAdministratorAddsPromoteFromToAnExistingEnvironment(t *testing.T) {
 	t.Parallel()
 	_, e := appliedLab(t, "users")
