@@ -111,11 +111,11 @@ bench-scale: build ## measure large clusters (over an hour, 30 GB of disk); ONLY
 	@$(BUILD_BENCH)
 	@exec .cache/bench -bin bin $(if $(STORE),-store $(STORE)) -only $(or $(ONLY),$(SCALE)) $(if $(KEEP),-keep) $(if $(AGED),-aged $(AGED))
 
-bench-agent: build ## compare the agent with Puppet, CFEngine and Ansible (needs root; 8 minutes on an idle machine)
+bench-agent: build ## compare the agent with Puppet, CFEngine and Ansible (needs root; 25 minutes on an idle machine)
 	@scripts/setup-bench-agent
 	@$(BUILD_BENCH)
 	@exec .cache/bench -bin bin -only converge
-	@go test -C test/bench -tags lab,nomsgpack -v -run '^$$' -bench AgainstAnsible -benchtime 1x -timeout 30m .
+	@go test -C test/bench -tags lab,nomsgpack -v -run '^$$' -bench 'AgainstAnsible|NewHost' -benchtime 1x -timeout 60m .
 
 .PHONY: bench-publish
 bench-publish: ## put the results of the benchmarks that you have run into the pages in docs/develop

@@ -60,22 +60,8 @@ func (l *commandLab) must(err error) {
 	}
 }
 
-// addGuest boots a guest, starts its agent, and returns its address.
-func (l *commandLab) addGuest(name, token string) string {
-	g := guest.Boot(l.b, guest.Options{Network: l.net, Hostname: name, Packages: []string{"openssh-server", "python3"}})
-	g.MustRun(l.b, "mkdir", "-p", "/root/.ssh")
-	g.Put(l.b, filepath.Join(l.dir, "key.pub"), "/root/.ssh/authorized_keys", 0o600)
-	g.Put(l.b, filepath.Join(l.bin, "muster-agent"), "/usr/bin/muster-agent", 0o755)
-	g.Put(l.b, token, "/etc/muster-token", 0o600)
-	g.MustRun(l.b, "systemctl", "start", "ssh")
-	g.MustRun(l.b, "systemd-run", "--unit", "muster-agent", "muster-agent", "run", "--token-file",
-		"/etc/muster-token", "--bus", l.site.Nodes[0].BusURL())
-	return g.Address
-}
-
-// BenchmarkCommandAgainstAnsible times both command lines from their start to their end, in turns, after a round that
-// warms up.
-func BenchmarkCommandAgainstAnsible(b *testing.B) {
+// startLab starts a node with an organization and an environment.
+func startLab(b *testing.B) *commandLab {
 	guest.Require(b)
 	l := &commandLab{b: b, bin: testenv.Programs(b), dir: b.TempDir(), net: guest.NewNetwork(b)}
 	var err error
@@ -94,11 +80,44 @@ func BenchmarkCommandAgainstAnsible(b *testing.B) {
 	l.run("muster", "org", "create", l.site.Org)
 	l.run("muster", "env", "create", l.site.Env)
 	l.run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", filepath.Join(l.dir, "key"))
-	token, err := l.site.EnrollToken(b.Context(), *guestCount)
+	return l
+}
+
+// boot boots a guest that accepts the lab's SSH key, and has an agent that is not started yet.
+func (l *commandLab) boot(o guest.Options) *guest.Guest {
+	token, err := l.site.EnrollToken(l.b.Context(), 1)
 	l.must(err)
+
+	o.Network = l.net
+	g := guest.Boot(l.b, o)
+	g.MustRun(l.b, "mkdir", "-p", "/root/.ssh")
+	g.Put(l.b, filepath.Join(l.dir, "key.pub"), "/root/.ssh/authorized_keys", 0o600)
+	g.Put(l.b, filepath.Join(l.bin, "muster-agent"), "/usr/bin/muster-agent", 0o755)
+	g.Put(l.b, token, "/etc/muster-token", 0o600)
+	g.MustRun(l.b, "systemctl", "start", "ssh")
+	return g
+}
+
+func (l *commandLab) startAgent(g *guest.Guest) {
+	g.MustRun(l.b, "systemd-run", "--unit", "muster-agent", "muster-agent", "run", "--token-file",
+		"/etc/muster-token", "--bus", l.site.Nodes[0].BusURL())
+}
+
+// save prints results, and saves them for make bench-publish.
+func (l *commandLab) save(results report.Report) {
+	l.must(results.Print(os.Stdout))
+	l.must(results.Save("../../bench"))
+}
+
+// BenchmarkCommandAgainstAnsible times both command lines from their start to their end, in turns, after a round that
+// warms up.
+func BenchmarkCommandAgainstAnsible(b *testing.B) {
+	l := startLab(b)
 	var addresses string
 	for i := range *guestCount {
-		addresses += l.addGuest(fmt.Sprintf("g%02d", i), token) + ","
+		g := l.boot(guest.Options{Hostname: fmt.Sprintf("g%02d", i), Packages: []string{"openssh-server", "python3"}})
+		l.startAgent(g)
+		addresses += g.Address + ","
 	}
 
 	l.must(poll.Wait(b.Context(), "the agents", 3*time.Minute, func(context.Context) (bool, error) {
@@ -124,6 +143,5 @@ func BenchmarkCommandAgainstAnsible(b *testing.B) {
 	name := fmt.Sprintf("A command on %d guests, ms", *guestCount)
 	results := report.New("ansible", "Ansible")
 	results.Rows = []report.Row{report.Speedup(name, ours[1:], theirs[1:], report.AtLeast(12))}
-	l.must(results.Print(os.Stdout))
-	l.must(results.Save("../../bench"))
+	l.save(results)
 }

@@ -37,6 +37,9 @@ type Options struct {
 	Init Init
 	// Packages of Debian are installed in a layer that is built once, and that guests share.
 	Packages []string
+	// Downloads are packages that the guest can install without a network. It gets Debian's full package index, and has
+	// them in apt's cache with all that they need or recommend.
+	Downloads []string
 	// Containers configures the guest so that Podman works once it is installed. It requires a Network and Debian13.
 	Containers bool
 }

@@ -124,11 +124,15 @@ func (o Options) layers() (string, error) {
 	}
 
 	lower, err = o.Init.layers(lower)
-	if err != nil || len(o.Packages) == 0 {
+	if err == nil && len(o.Packages) > 0 {
+		lower, err = withLayer(lower, "packages", installScript(o.Packages...))
+	}
+
+	if err != nil || len(o.Downloads) == 0 {
 		return lower, err
 	}
 
-	return withLayer(lower, "packages", installScript(o.Packages...))
+	return withLayer(lower, "downloads", listPackages+"; apt-get -qy -d install "+strings.Join(o.Downloads, " "))
 }
 
 // installScript returns a script for withLayer that installs packages without starting their services.
