@@ -71,6 +71,7 @@ type Inventory struct {
 	packageFacts   packageFacts
 	readingSources sync.Mutex
 
+	isPaused           atomic.Bool // see PauseUpdates
 	hasOldCode         atomic.Bool // in the latest document "sources"
 	showsStaleServices atomic.Bool // the latest document "updates" does
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource/apt"
@@ -52,12 +53,8 @@ func (l Linux) addAptOrigins(ctx context.Context, release osrelease.Release, doc
 	// Without names, apt-cache policy lists the repositories.
 	var outputs []string
 	for _, args := range [][]string{nil, names} {
-		// An observed machine must not change, so apt may write neither of its caches.
-		argv := []string{
-			"env", "LC_ALL=C", "apt-cache", "policy", "-oDir=" + l.Root + "/", apt.NoStatusCache, "-oDir::Cache::srcpkgcache=",
-		}
-
-		r, err := l.Execute(ctx, append(argv, args...))
+		argv := []string{"env", "LC_ALL=C", "apt-cache", "policy", "-oDir=" + l.Root + "/"}
+		r, err := l.Execute(ctx, slices.Concat(argv, l.readOnlyAptCache(), args))
 		if err != nil {
 			return fmt.Errorf("find the origins of the packages with apt-cache policy: %w", err)
 		}
@@ -76,6 +73,17 @@ func (l Linux) addAptOrigins(ctx context.Context, release osrelease.Release, doc
 	}
 
 	return nil
+}
+
+// readOnlyAptCache returns the options with which apt uses its cache of the package index, but doesn't update it. An
+// observed machine must not change, and parsing the index takes seconds.
+func (l Linux) readOnlyAptCache() []string {
+	if l.stamp([]string{"/var/cache/apt/srcpkgcache.bin"}) == "" { // apt would create the directory
+		return []string{apt.NoStatusCache, "-oDir::Cache::srcpkgcache="}
+	}
+
+	// apt writes neither of its caches if it can't write this one, as for an ordinary user.
+	return []string{"-oDir::Cache::pkgcache=/proc/none/pkgcache.bin"}
 }
 
 // parseRepositories returns the foreignOrigin of each index in the output of apt-cache policy.

@@ -3,6 +3,8 @@ package inventory
 import (
 	"context"
 	"fmt"
+	"os"
+	"os/exec"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -180,4 +182,62 @@ func TestObservedMachineReportsThatOldCodeHasStopped(t *testing.T) {
 			t.Error("the sources were not announced again")
 		}
 	})
+}
+
+func TestSourcesAreNotReadDuringAPause(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		v, m := newInventory(t)
+		writeFile(t, m.Root+"/etc/os-release", "ID=debian\n")
+		v.SetUpdates(&observedUpdates{})
+		go v.watchUpdates(t.Context())
+		<-v.Documents() // the updates
+		<-v.Documents() // the sources
+
+		isAnnounced := func() bool {
+			select {
+			case <-v.Documents():
+				return true
+			case <-time.After(time.Minute):
+				return false
+			}
+		}
+
+		resume := v.PauseUpdates()
+		writeFile(t, m.Root+pkgmgr.DpkgStatus, "Package: new\nVersion: 1\n")
+		if isAnnounced() {
+			t.Fatal("the sources were read during the pause")
+		}
+
+		resume()
+		if !isAnnounced() {
+			t.Error("the sources were not read after the pause")
+		}
+	})
+}
+
+func TestReadingSourcesLeavesAnOutdatedAptCacheAlone(t *testing.T) {
+	t.Parallel()
+	if _, err := exec.LookPath("apt-cache"); err != nil {
+		t.Skip("apt-cache is not installed")
+	}
+
+	_, m := newInventory(t)
+	cache := m.Root + "/var/cache/apt"
+	writeFile(t, cache+"/srcpkgcache.bin", "outdated")
+	writeFile(t, m.Root+"/var/lib/apt/lists/own_Release", "")
+	writeFile(t, m.Root+pkgmgr.DpkgStatus, "Package: one\nStatus: install ok installed\nVersion: 1\n")
+
+	// This machine's configuration may turn the caches off.
+	writeFile(t, m.Root+"/apt.conf", `Dir::Etc::parts "/dev/null";`)
+	cmd := exec.Command("apt-cache", append(m.readOnlyAptCache(), "-oDir="+m.Root+"/", "policy")...)
+	cmd.Env = []string{"APT_CONFIG=" + m.Root + "/apt.conf"}
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+
+	files, _ := os.ReadDir(cache)
+	if text, _ := os.ReadFile(cache + "/srcpkgcache.bin"); len(files) != 1 || string(text) != "outdated" {
+		t.Errorf("apt has written to its caches: %v", files)
+	}
 }

@@ -73,11 +73,31 @@ func (v *Inventory) watchUpdates(ctx context.Context) {
 			read = time.Now()
 		}
 
+		if !v.awaitUpdates(ctx, ticks) {
+			return
+		}
+	}
+}
+
+// PauseUpdates stops looking for changes of the documents "updates" and "sources" until resume is called. Requests are
+// still answered.
+func (v *Inventory) PauseUpdates() (resume func()) {
+	v.isPaused.Store(true)
+	return func() { v.isPaused.Store(false) }
+}
+
+// awaitUpdates waits until it is time for watchUpdates to look again. It returns false if ctx ends.
+func (v *Inventory) awaitUpdates(ctx context.Context, ticks <-chan time.Time) bool {
+	for {
 		select {
 		case <-ctx.Done():
-			return
+			return false
 		case <-ticks:
 		case <-v.refreshUpdates:
+		}
+
+		if !v.isPaused.Load() {
+			return true
 		}
 	}
 }
