@@ -115,6 +115,10 @@ type execution struct {
 
 	restartedEarly []int // the steps whose restart has run ahead of its turn (port_handover.go)
 
+	nextBatch  int                   // the first step that may start a batch, after one was refused
+	batchDiffs map[int]resource.Diff // what differed before the latest batch, by step
+	foreign    map[string]string     // in a standalone run, the result of listWatched
+
 	mu      sync.Mutex        // lets the progress reporter read the fields below
 	results []wire.StepResult // of the steps that have ended
 	times   []wire.StepTime
@@ -163,6 +167,7 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, allowChecks fun
 	stopReporting := ex.reportProgress(ctx)
 	defer stopReporting()
 
+	resumeInventory := a.pauseInventory()
 	ex.recordOriginals(ctx, p)
 	for num := range p.Order.Steps() {
 		result, err := ex.resumeStep(ctx, num, p.Ended)
@@ -176,6 +181,7 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, allowChecks fun
 		}
 	}
 
+	resumeInventory() // it can work during the health wait
 	return ex.finish(ctx, resumeChecks)
 }
 
@@ -616,8 +622,10 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 			return r, err
 		}
 
-		r.Changed = r.Changed || (r.Status == wire.StatusOK && (ex.a.hasLostHandler(s) || ex.wasDoneByHand(ctx, s)))
+		r.Changed = r.Changed || (r.Status == wire.StatusOK && ex.countsAsChanged(ctx, s))
 		ex.recordTime(r, started)
+	} else if ex.isBatched(s) {
+		ex.resolveSkippedMember(ctx, s, &r)
 	}
 
 	// debt sets or clears a pending service restart or handler run. If there is none and the step changed nothing, skip
@@ -634,6 +642,11 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 	}
 
 	return r, ex.a.retryWrite(ctx, func() error { return ex.a.journal.EndStep(ex.order.ID, r, debt, notifiedBy(s, r)...) })
+}
+
+// countsAsChanged reports whether a step that had nothing to do must still restart services and notify handlers.
+func (ex *execution) countsAsChanged(ctx context.Context, s step) bool {
+	return ex.isBatched(s) || ex.a.hasLostHandler(s) || ex.wasDoneByHand(ctx, s)
 }
 
 // isSafeToRepeat reports whether a step with this result may simply run again after a crash, so that its outcome need

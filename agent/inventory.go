@@ -32,3 +32,12 @@ func (a *Agent) sendDocuments(ctx context.Context, l publisher) error {
 		}
 	}
 }
+
+// pauseInventory keeps the inventory from running the package manager for every state between an order's steps.
+func (a *Agent) pauseInventory() (resume func()) {
+	if a.inventory == nil {
+		return func() {}
+	}
+
+	return a.inventory.PauseUpdates()
+}

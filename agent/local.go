@@ -185,6 +185,13 @@ func markUnjournaled(steps []step) {
 // Pass skips the next step, which has nothing to do.
 func (l *Local) Pass() { l.ex.record(wire.StepResult{Step: len(l.ex.results), Status: wire.StatusOK}) }
 
+// Batched reports whether an earlier step has done the next step's work in a batch, and returns what differed before.
+// Such a step must be run, and not passed.
+func (l *Local) Batched() (resource.Diff, bool) {
+	diff, ok := l.ex.batchDiffs[len(l.ex.results)]
+	return diff, ok
+}
+
 // Run runs the next step. It fails a step that would change a resource which the enrolled agent watches, because each
 // would undo the other's work. An error means that the remaining steps cannot run.
 func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
@@ -193,6 +200,7 @@ func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
 		return wire.StepResult{}, fmt.Errorf("read which resources the enrolled agent manages: %w", err)
 	}
 
+	l.ex.foreign = managed
 	s := &l.ex.steps[len(l.ex.results)]
 	if !l.pending && (!s.unjournaled || l.needsTrial) {
 		if err := l.accept(); err != nil {

@@ -54,6 +54,22 @@ func (ex *execution) recordOriginals(ctx context.Context, p journal.Progress) {
 	ex.guard(ctx, func(ctx context.Context) { ex.owned.Begin(ctx, journaled) })
 }
 
+// recordOriginal refreshes the record of a step's resource, which earlier steps may have changed. After a batch, the
+// record is final.
+func (ex *execution) recordOriginal(ctx context.Context, call caller, s step) error {
+	if !ex.owned.Records(s.num) || ex.isBatched(s) {
+		return nil
+	}
+
+	return call.guard(ctx, "record", func(ctx context.Context) error { return ex.owned.Reach(ctx, s.num) })
+}
+
+// recordBrought records the resources that have come with the packages of a step or its batch.
+func (ex *execution) recordBrought(ctx context.Context, s step) {
+	batch := ex.a.journal.Batch(ex.order.ID, s.num)
+	ex.guard(ctx, func(ctx context.Context) { ex.owned.AfterApply(ctx, s.num, batch...) })
+}
+
 // saveOriginals updates the records of original states after the last step. If a resource was released to make room for
 // a replacement that then failed, it applies that resource again.
 func (ex *execution) saveOriginals(ctx context.Context) error {
@@ -115,7 +131,7 @@ func (ex *execution) release(ctx context.Context, call caller, s step, begun *jo
 
 	r.Changed = begun != nil // the interrupted attempt may have done all the work
 	if err == nil && plan.Do != nil {
-		if err := ex.begin(ctx, s, nil); err != nil {
+		if err := ex.beginBatch(ctx, call, s, nil, r); err != nil || r.Status != wire.StatusOK {
 			return err
 		}
 

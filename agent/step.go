@@ -63,7 +63,7 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 			return nil
 		}
 
-		if err := ex.begin(ctx, s, note); err != nil {
+		if err := ex.beginBatch(ctx, call, s, note, r); err != nil || r.Status != wire.StatusOK {
 			return err
 		}
 	} else if json.Unmarshal(begun.Note, &note) != nil {
@@ -74,7 +74,7 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 
 	// ex.owned keeps the records from which an uninstall restores the original state.
 	diff, err := call.apply(ex.owned.WithPeers(ctx, s.Type), s.Resource, s.Want)
-	ex.guard(ctx, func(ctx context.Context) { ex.owned.AfterApply(ctx, s.num) })
+	ex.recordBrought(ctx, s)
 
 	// The interrupted attempt may have done all the work, and left no difference for this one.
 	r.Changed = !diff.Empty() || (begun != nil && note.Changes)
@@ -127,13 +127,9 @@ func (ex *execution) prepareWant(ctx context.Context, c resource.Type, s step) (
 func (ex *execution) prepareApply(
 	ctx context.Context, call caller, s step, needsRestart bool, r *wire.StepResult,
 ) (note stepNote, hasWork bool) {
-	// Earlier steps may have changed the resource, so refresh the record of its original state.
-	if ex.owned.Records(s.num) {
-		err := call.guard(ctx, "record", func(ctx context.Context) error { return ex.owned.Reach(ctx, s.num) })
-		if err != nil {
-			fail(r, err)
-			return note, false
-		}
+	if err := ex.recordOriginal(ctx, call, s); err != nil {
+		fail(r, err)
+		return note, false
 	}
 
 	// A check that fails does not fail the step. The apply is attempted anyway, and reports its own error.

@@ -56,6 +56,7 @@ type order struct {
 	arrival uint64
 	body    *wire.Order // nil once finished
 	begun   *Begun
+	batches [][]int
 	ended   map[int]wire.StepResult
 	result  *wire.Result // once finished
 	entry   wire.HeldOrder
@@ -145,6 +146,8 @@ func (c *contents) apply(r record) error {
 		}
 
 		c.orders[r.Order].body.Cancel = true
+	case kindBatch:
+		return c.applyBatch(r)
 	case kindStep:
 		return c.applyStep(r)
 	case kindResult:
@@ -227,6 +230,16 @@ func (c *contents) applyAccepted(r record) error {
 	return nil
 }
 
+func (c *contents) applyBatch(r record) error {
+	if err := c.checkOpen(r.Order); err != nil {
+		return err
+	}
+
+	o := c.orders[r.Order]
+	o.batches = append(o.batches, r.Batch)
+	return nil
+}
+
 // applyStep handles the record that one step of an unfinished order has ended. It stores the outcome, and updates which
 // service restarts and handlers are pending. Both are in the same record so that a crash cannot separate a change from
 // the restart it requires.
@@ -292,6 +305,7 @@ func (c *contents) applyResult(r record) error {
 	c.history.finished(o)
 	o.body = nil
 	o.begun = nil
+	o.batches = nil
 	o.ended = nil
 	c.sequence = max(c.sequence, r.Result.Sequence)
 	if !r.Confirmed {
@@ -426,6 +440,10 @@ func (c *contents) records() []record {
 		// An unfinished order has a body and its steps so far. A finished one has only its result.
 		if o.body != nil {
 			out = append(out, record{Kind: kindAccepted, Order: o.id, Accepted: o.body})
+		}
+
+		for _, steps := range o.batches {
+			out = append(out, record{Kind: kindBatch, Order: o.id, Batch: steps})
 		}
 
 		for _, r := range o.steps() {

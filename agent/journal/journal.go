@@ -382,6 +382,36 @@ func (j *Journal) Begin(orderID string, step int, at time.Time, note json.RawMes
 		true)
 }
 
+// BeginBatch records that the resources of several steps are about to change together.
+func (j *Journal) BeginBatch(orderID string, steps []int) error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if err := j.contents.checkOpen(orderID); err != nil {
+		return err
+	}
+
+	return j.append(record{Kind: kindBatch, Order: orderID, Batch: slices.Clone(steps)}, true)
+}
+
+// Batch returns the steps of the batch to which a step of an unfinished order belongs, or nil.
+func (j *Journal) Batch(orderID string, step int) []int {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+
+	o, ok := j.contents.orders[orderID]
+	if !ok {
+		return nil
+	}
+
+	for _, steps := range o.batches {
+		if slices.Contains(steps, step) {
+			return slices.Clone(steps)
+		}
+	}
+
+	return nil
+}
+
 // RestartDebt sets or clears a pending service restart or notification as part of a step's outcome. See
 // Journal.RestartDue.
 type RestartDebt struct {

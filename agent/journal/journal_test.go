@@ -187,6 +187,21 @@ func TestCompactionKeepsContents(t *testing.T) {
 	}
 }
 
+func TestBatchOutlastsItsFirstStepAndACompaction(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	j := open(t, dir, Options{})
+	check(t, j.Accept(makeOrder(1, 3), seenAt(makeOrder(1, 3))))
+	check(t, j.BeginBatch("order-1", []int{0, 2}))
+	check(t, j.EndStep("order-1", wire.StepResult{Step: 0, Status: wire.StatusOK}, nil))
+	check(t, errors.Join(j.Compact(), j.Close()))
+
+	j = open(t, dir, Options{})
+	if got := fmt.Sprint(j.Batch("order-1", 1), j.Batch("order-1", 2)); got != "[] [0 2]" {
+		t.Errorf("steps 1 and 2 have the batches %s", got)
+	}
+}
+
 func TestFileSizeIsBounded(t *testing.T) {
 	dir := t.TempDir()
 	j := open(t, dir, Options{CompactAt: 8 << 10})

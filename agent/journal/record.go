@@ -18,6 +18,7 @@ const (
 	kindBegin    = "begin"    // the file's first line
 	kindAccepted = "accepted" // an order was accepted
 	kindBegun    = "begun"    // a step is about to run
+	kindBatch    = "batch"    // a step is about to do the work of several
 	kindStep     = "step"     // the outcome of a step that began
 	kindResult   = "result"   // the outcome of an order, outstanding until its receipt
 	kindAlert    = "alert"    // an alert, outstanding until its receipt
@@ -38,6 +39,7 @@ type record struct {
 	Accepted    *wire.Order      `json:"accepted,omitempty"`
 	Seen        *Seen            `json:"seen,omitempty"`
 	Begun       *Begun           `json:"begun,omitempty"`
+	Batch       []int            `json:"batch,omitempty"`
 	Step        *wire.StepResult `json:"step,omitempty"`
 	RestartDebt *RestartDebt     `json:"restartDebt,omitempty"`
 	Notified    []string         `json:"notified,omitempty"` // by the step

@@ -127,7 +127,7 @@ func (c *Change) Begin(ctx context.Context, journaled int) {
 
 		switch {
 		case !known:
-			_ = c.record(ctx, i, "") // Reach tries again, and returns the error
+			_ = c.record(ctx, i, nil) // Reach tries again, and returns the error
 		case r.Undeclared: // for example a parent directory that the agent created, and that an application now declares
 			r.Undeclared = false
 			c.ledger.put(r)
@@ -139,11 +139,11 @@ func (c *Change) Begin(ctx context.Context, journaled int) {
 
 // record saves the state of a step's resource before the agent changes it, so that an uninstall can restore it. If this
 // order has already made a record, record refreshes it: in the meantime the resource may have appeared, or a file may
-// have been edited. pkg names the package that was just installed and may have brought the resource, or is "".
+// have been edited. installed lists the packages that were just installed and may have brought the resource.
 //
 // It does nothing once the agent may have changed the resource, because the agent's own work must not become the
 // original.
-func (c *Change) record(ctx context.Context, step int, pkg string) error {
+func (c *Change) record(ctx context.Context, step int, installed []string) error {
 	r, known := c.ledger.get(c.key(step))
 
 	// Only the first step of a newly managed resource records it, and only if that step had not started before a restart.
@@ -174,7 +174,7 @@ func (c *Change) record(ctx context.Context, step int, pkg string) error {
 	}
 
 	if now.Exists && !r.Exists {
-		r.Package = pkg
+		r.Packages = installed
 	}
 
 	r.Original = now
@@ -249,7 +249,7 @@ func (c *Change) Records(step int) bool {
 }
 
 // Reach refreshes the record of a step's resource just before the step runs. After an error, the step must not run.
-func (c *Change) Reach(ctx context.Context, step int) error { return c.record(ctx, step, "") }
+func (c *Change) Reach(ctx context.Context, step int) error { return c.record(ctx, step, nil) }
 
 // ExtendRecord records the parts that an edit adds to a step's resource, such as the files below a directory whose
 // permissions become recursive. After an error, the step must not run.
@@ -294,25 +294,33 @@ func (c *Change) BeforeApply(ctx context.Context, step int) {
 		}
 	}
 
-	c.recordAppeared(ctx, step, "")
+	c.recordAppeared(ctx, step, nil)
 }
 
-// AfterApply records the resources that the package of a step has brought.
-func (c *Change) AfterApply(ctx context.Context, step int) {
-	c.recordAppeared(ctx, step, c.steps[step].Resource)
+// AfterApply records the resources that the package of a step has brought. batch lists the steps whose packages were
+// installed in the same transaction.
+func (c *Change) AfterApply(ctx context.Context, step int, batch ...int) {
+	installed := []string{c.steps[step].Resource}
+	for _, other := range batch {
+		if other != step {
+			installed = append(installed, c.steps[other].Resource)
+		}
+	}
+
+	c.recordAppeared(ctx, step, installed)
 }
 
 // recordAppeared refreshes the records of later steps' resources, and of parent directories, that were missing so far.
-// It is called before a package step with an empty pkg, and after it with the package's name, so that exactly the
-// resources that came with the package are attributed to it. It does nothing for other steps.
-func (c *Change) recordAppeared(ctx context.Context, step int, pkg string) {
+// It is called before a package step without packages, and after it with the installed ones, so that exactly the
+// resources that came with the packages are attributed to them. It does nothing for other steps.
+func (c *Change) recordAppeared(ctx context.Context, step int, installed []string) {
 	if c.steps[step].Type != packages {
 		return
 	}
 
 	for k, first := range c.first {
 		if r, _ := c.ledger.get(k); first > step && !r.Exists && k.Type != packages {
-			_ = c.record(ctx, first, pkg) // Reach tries again
+			_ = c.record(ctx, first, installed) // Reach tries again
 		}
 	}
 
@@ -320,7 +328,7 @@ func (c *Change) recordAppeared(ctx context.Context, step int, pkg string) {
 		if r, _ := c.ledger.get(k); made && r.Undeclared && !r.Exists {
 			if now, err := c.observe(ctx, k, nil); err == nil && now.Exists {
 				r.Original = now
-				r.Package = pkg
+				r.Packages = installed
 				c.ledger.put(r)
 			}
 		}
@@ -363,7 +371,7 @@ func (c *Change) End(ctx context.Context, results []wire.StepResult) {
 // that resource.
 func (c *Change) forgetIfUnaffected(ctx context.Context, k key, step int, status wire.Status) {
 	if status == wire.StatusSkipped {
-		_ = c.record(ctx, step, "") // observe returns the same error below
+		_ = c.record(ctx, step, nil) // observe returns the same error below
 	}
 
 	r, _ := c.ledger.get(k)

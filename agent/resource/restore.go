@@ -82,8 +82,9 @@ type History struct {
 	// Added says that the resource did not exist when its first change started. If Exists is set too, an earlier step of
 	// that change created it, for example by installing a package.
 	Added bool `json:"added,omitempty"`
-	// Package is the package whose installation made the resource, or "".
-	Package string `json:"package,omitempty"`
+	// Packages lists the packages whose installation made the resource. If one transaction has installed several, any of
+	// them may have.
+	Packages []string `json:"packages,omitempty"`
 	// Stated lists the attributes that applications have declared. (words:allow)
 	Stated []string `json:"stated,omitempty"`
 }
@@ -114,6 +115,13 @@ func (r Release) WasAbsent() bool {
 // ShouldRecreate reports whether the release should recreate the resource: it existed originally, and the agent removed
 // it because an application declared it absent.
 func (r Release) ShouldRecreate() bool { return r.WasAbsent() && r.Exists && !r.Added && !r.Purge }
+
+// LosesPackages reports whether the resource came with packages, and the change removes all of them.
+func (r Release) LosesPackages(ctx context.Context) bool {
+	return len(r.Packages) > 0 && !slices.ContainsFunc(r.Packages, func(id string) bool {
+		return !r.Change.Effect(ctx, "packages", id).Gone()
+	})
+}
 
 // Change tells a Restorer about the other steps of the change that releases a resource. It returns the same results in
 // a dry run.
@@ -167,6 +175,8 @@ type Plan struct {
 	Lost string
 	// Do carries the plan out. It is nil if there is nothing to do.
 	Do func(ctx context.Context) error
+	// Want, unless it is nil, is the desired state with which a Batcher can remove the resource ahead of Do.
+	Want json.RawMessage
 	// Forget, unless it is nil, deletes the agent's notes after the release. Unlike Do, it doesn't count as a change.
 	Forget func() error
 }

@@ -80,6 +80,12 @@ func (w *stepWalker) isIdleHandler(s wire.Step) bool { return s.IfNotified && !w
 
 // examine compares step i with the machine. The finding is empty if there is nothing to do or no need to check.
 func (w *stepWalker) examine(ctx context.Context, i int) finding {
+	if !w.DryRun {
+		if diff, ok := w.executor.Batched(); ok {
+			return w.describe(ctx, w.steps[i], diff)
+		}
+	}
+
 	if w.isSkipping() {
 		return finding{}
 	}

@@ -3,7 +3,9 @@
 package managers
 
 import (
+	"encoding/json"
 	"fmt"
+	"log/slog"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,9 +13,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/agent/ownership"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/packages"
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
+	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/lab/guest"
 )
@@ -48,11 +52,13 @@ func TestPackageManagers(t *testing.T) {
 				{"a wrong key is refused", signatures},
 				{"the agent applies an application", application},
 				{"holds survive upgrades", holds},
+				{"an action keeps a hold that an edit has added", addedHold},
 				{"only what was asked for is removed", removals},
 				{"a package goes with the plugin that it brought", recommendations},
 				{"names are exact or virtual", names},
 				{"a declared dependency counts as installed by hand", marks},
 				{"uninstalling restores", uninstalling},
+				{"an application needs one transaction", batches},
 				{"a transaction outlives the agent", transactions},
 				{"pacman neither upgrades in part nor trusts its cache", pacmanTraps},
 				{"recommends and repository are obeyed or refused", options},
@@ -149,6 +155,34 @@ func holds(m machine) {
 	m.prints("cat /etc/demo.conf*", "shipped 2.0")
 }
 
+func addedHold(m machine) {
+	ctx := m.Context()
+	ledger, err := ownership.Open(m.TempDir(), slog.New(slog.DiscardHandler))
+	m.must(err)
+
+	watched := func(string, string) json.RawMessage { return json.RawMessage(`{}`) }
+	run := func(order string, s *wire.Step, isHeld bool) {
+		s.Origin.Application = "a"
+		change := ledger.Change(resource.Set{"packages": m.packages}, watched, order, []*wire.Step{s})
+		change.Begin(ctx, -1)
+		m.must(change.RecordAttributes(ctx, 0))
+		want, err := change.Want(ctx, 0)
+		m.must(err)
+		m.apply("demo", string(want))
+		change.End(ctx, []wire.StepResult{{Status: wire.StatusOK}})
+		if state, err := m.packages.Read(ctx, "demo"); err != nil || state["hold"] != isHeld {
+			m.Fatalf("after the %s, Read = %v, %v", order, state, err)
+		}
+	}
+
+	action := step("packages", "demo", `{"version":"2.0"}`)
+	action.Watch = json.RawMessage(`{"hold":true}`)
+	run("installation", step("packages", "demo", `{}`), false)
+	run("edit", step("packages", "demo", `{"hold":true}`), true)
+	run("action", action, true)
+	run("revert", step("packages", "demo", `{}`), false)
+}
+
 func removals(m machine) {
 	m.sh("by_hand app") // with rpm, lib recommends it
 	m.fails(m.try(m.packages, "lib", absent), "would also remove app")
@@ -232,6 +266,34 @@ func uninstalling(m machine) {
 	m.has("app 1.0 demo 1.0 lib 1.0")
 	uninstall(2)
 	m.has("demo 2.0 lib 1.0")
+}
+
+func batches(m machine) {
+	if m.manager != "apt" && m.manager != "dnf" {
+		return
+	}
+
+	apply := func(packages string) string {
+		return `printf 'name: c\npackages: [` + packages + `]' | muster-agent apply - >/srv/output 2>&1`
+	}
+
+	const (
+		all  = `app, lib, slow, {name: postman, version: "1.0", notify: run touch /srv/notified}`
+		none = `{name: app, ensure: absent}, {name: slow, ensure: absent}, {name: postman, ensure: absent}`
+	)
+
+	// The next run may start while the transaction of the killed one is still running.
+	before := m.sh("count_transactions")
+	m.sh(apply(all) + ` & timeout 120 sh -c 'until [ -e /srv/begun ]; do sleep 0.1; done'; kill -9 $!`)
+	m.sh("touch /srv/go-on; " + apply(all) + " || test $? = 2; cat /srv/output; rm /srv/notified")
+	m.has("app 1.0 demo 2.0 lib 1.0 postman 1.0 slow 1.0")
+	m.prints(apply(none)+" || test $? = 2; grep -c '^changed.*install' /srv/output", "3")
+	m.prints("expr $(count_transactions) - "+before, "2")
+
+	m.sh("! " + apply("postman, heir, app") + "; cat /srv/output; grep 'package heir: .*postman' /srv/output")
+	m.apply("postman", absent)
+	m.has("demo 2.0 lib 1.0")
+	m.sh("rm /srv/begun /srv/go-on")
 }
 
 func transactions(m machine) {

@@ -84,7 +84,7 @@ func (c *Type) planAttributes(
 	id string, r resource.Release, info sys.Info, unchanged resource.Plan,
 ) (resource.Plan, error) {
 	// The application made this directory, and its permissions still protect the data in it.
-	if !r.Exists || (r.Added && r.Package == "") {
+	if !r.Exists || (r.Added && len(r.Packages) == 0) {
 		return unchanged, nil
 	}
 
@@ -148,9 +148,11 @@ func (c *Type) planRemoval(ctx context.Context, id string, r resource.Release) (
 		return resource.Plan{}, err
 	}
 
-	// r.Package is the package whose installation created the directory, which its file list may not show.
-	if r.Package != "" {
-		owners = append(slices.Clip(owners), dpkg.File{Package: r.Package})
+	// A package's script may have created the directory, which no file list shows.
+	if len(owners) == 0 {
+		for _, id := range r.Packages {
+			owners = append(owners, dpkg.File{Package: id})
+		}
 	}
 
 	if i := slices.IndexFunc(owners, func(o dpkg.File) bool { return !o.Removed(ctx, r.Change) }); i >= 0 {

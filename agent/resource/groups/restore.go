@@ -59,7 +59,7 @@ func (c *Type) Restore(ctx context.Context, id string, release resource.Release)
 	case !release.Exists && !release.Purge && release.WasAbsent():
 		return resource.Foreign(), nil
 	// A group that came with a package is not the agent's to remove.
-	case release.Added && release.Package == "":
+	case release.Added && len(release.Packages) == 0:
 		return c.planRemoval(ctx, id, group, release)
 	}
 

@@ -27,6 +27,7 @@ const (
 // aptGet is the provider for Debian.
 type aptGet struct {
 	sys      System
+	cache    *dpkgCache
 	lockWait time.Duration
 	options  []string // for installing; see withOptions
 }
@@ -114,8 +115,18 @@ func parseMadison(text, name string) []string {
 }
 
 func (p aptGet) versions(ctx context.Context, name string) ([]string, error) {
-	text, err := p.query(ctx, "apt-cache", "madison", exactNames, "--", name)
-	return parseMadison(text, name), err
+	all, err := p.versionsOf(ctx, []string{name})
+	return all[name], err
+}
+
+func (p aptGet) versionsOf(ctx context.Context, names []string) (map[string][]string, error) {
+	text, err := p.query(ctx, append([]string{"apt-cache", "madison", exactNames, "--"}, names...)...)
+	all := map[string][]string{}
+	for _, name := range names {
+		all[name] = parseMadison(text, name)
+	}
+
+	return all, err
 }
 
 func (p aptGet) watch(ctx context.Context, changed func()) error {
@@ -138,7 +149,6 @@ func (p aptGet) hold(ctx context.Context, s status, on bool) error {
 
 // arguments returns the arguments of apt-get for a transaction.
 func (p aptGet) arguments(t transaction) []string {
-	var options []string
 	switch {
 	case t.orphans:
 		return append([]string{"--auto-remove", "remove", "--"}, t.remove...)
@@ -146,22 +156,30 @@ func (p aptGet) arguments(t transaction) []string {
 		return append([]string{"purge", "--"}, t.remove...)
 	case t.install == "":
 		return append([]string{"remove", "--"}, t.remove...)
-	case t.from.state == configFiles: // dpkg would not bring back configuration files that were deleted after the removal
-		options = []string{"-o", "Dpkg::Options::=--force-confmiss"}
-	case t.from.state == halfInstalled:
-		options = []string{"--reinstall"}
 	}
 
-	if t.version != "" {
-		options = append(options, "--allow-downgrades")
+	var options, targets []string
+	for _, one := range t.installations() {
+		switch one.from.state {
+		case configFiles: // dpkg would not bring back configuration files that were deleted after the removal
+			options = append(options, "-oDpkg::Options::=--force-confmiss")
+		case halfInstalled:
+			options = append(options, "--reinstall")
+		}
+
+		if one.version != "" {
+			options = append(options, "--allow-downgrades")
+		}
+
+		targets = append(targets, one.target("="))
 	}
 
-	return slices.Concat(options, p.options, []string{"install", "--", t.target("=")})
+	return slices.Concat(sorted(options), p.options, []string{"install", "--"}, targets)
 }
 
 func (p aptGet) commit(ctx context.Context, t transaction) error {
 	argv := apt.Get(p.lockWait)
-	if t.install != "" && len(t.removed) == 0 { // another program may install a conflicting package after the simulation
+	if t.install != "" && len(t.removed) == 0 { // there was no simulation, or it may be outdated
 		argv = append(argv, "--no-remove")
 	}
 

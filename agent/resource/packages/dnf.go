@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/internal/pattern"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // dnf is the provider for dnf 4, dnf5 and yum, with only the commands that all three have. dnf5 does not accept "--".
@@ -77,8 +78,18 @@ func (p dnf) search(ctx context.Context, args ...string) (string, error) {
 }
 
 func (p dnf) versions(ctx context.Context, name string) ([]string, error) {
-	text, err := p.search(ctx, "list", "--showduplicates", name)
-	return parseDnfList(text, name), err
+	all, err := p.versionsOf(ctx, []string{name})
+	return all[name], err
+}
+
+func (p dnf) versionsOf(ctx context.Context, names []string) (map[string][]string, error) {
+	text, err := p.search(ctx, append([]string{"list", "--showduplicates"}, names...)...)
+	all := map[string][]string{}
+	for _, name := range names {
+		all[name] = parseDnfList(text, name)
+	}
+
+	return all, err
 }
 
 var (
@@ -126,13 +137,14 @@ func (p dnf) arguments(t transaction) []string {
 		return []string{"downgrade", rpmTarget(t)}
 	}
 
-	return []string{"install", rpmTarget(t)}
+	return append([]string{"install"}, slicesx.Map(t.installations(), rpmTarget)...)
 }
 
 // withArchitectures returns t with ".x86_64" appended to each name x for which x.i686 is installed. Otherwise dnf would
 // apply the name to both packages.
 func withArchitectures(t transaction, installed []status) transaction {
 	t.remove = slices.Clone(t.remove)
+	t.others = slicesx.Map(t.others, func(other transaction) transaction { return withArchitectures(other, installed) })
 	for _, s := range installed {
 		name, foreign := strings.CutSuffix(s.name, "."+s.arch)
 		if i := slices.Index(t.remove, name); foreign && i >= 0 {

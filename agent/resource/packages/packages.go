@@ -33,12 +33,13 @@ type Options struct {
 	Manager string
 }
 
-// Type implements resource.Type, resource.Previewer and resource.Watcher.
+// Type implements resource.Type, resource.Previewer, resource.Batcher and resource.Watcher.
 // Changes run one at a time.
 type Type struct {
 	sys      System
 	options  Options
 	rpm      *rpmDatabase
+	dpkg     dpkgCache
 	dnfMarks dnfMarks
 	changing chan struct{} // held during a change
 }
@@ -206,13 +207,22 @@ func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resou
 	return c.apply(ctx, m, id, w)
 }
 
-func (c *Type) apply(ctx context.Context, m manager, id string, w Want) (resource.Diff, error) {
+// lock waits until no other change is running.
+func (c *Type) lock(ctx context.Context) (unlock func(), err error) {
 	select {
 	case c.changing <- struct{}{}:
-		defer func() { <-c.changing }()
+		return func() { <-c.changing }, nil
 	case <-ctx.Done():
-		return resource.Diff{}, fmt.Errorf("package %s: wait for another change of packages: %w", id, ctx.Err())
+		return nil, fmt.Errorf("wait for another change of packages: %w", ctx.Err())
 	}
+}
+
+func (c *Type) apply(ctx context.Context, m manager, id string, w Want) (resource.Diff, error) {
+	unlock, err := c.lock(ctx)
+	if err != nil {
+		return resource.Diff{}, fmt.Errorf("package %s: %w", id, err)
+	}
+	defer unlock()
 
 	d, err := m.apply(ctx, id, w)
 	if errors.Is(err, errShared) {

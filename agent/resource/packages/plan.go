@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -115,10 +116,21 @@ func (e *collateralError) Error() string {
 // that matches. For a virtual package it installs the only provider. It returns a *notAvailableError if the index lacks
 // the package or the version, because the tools would otherwise guess what was meant.
 func (m manager) findAvailable(ctx context.Context, s status, declared string) (transaction, error) {
-	t := transaction{install: s.name, from: s}
 	available, err := m.versions(ctx, s.name)
-	if err != nil || (declared == "" && (len(available) > 0 || s.present())) {
-		return t, err
+	if err != nil {
+		return transaction{}, err
+	}
+
+	return m.chooseVersion(ctx, s, declared, available)
+}
+
+// chooseVersion is findAvailable for a caller that knows the package's versions in the index.
+func (m manager) chooseVersion(
+	ctx context.Context, s status, declared string, available []string,
+) (transaction, error) {
+	t := transaction{install: s.name, from: s}
+	if declared == "" && (len(available) > 0 || s.present()) {
+		return t, nil
 	}
 
 	if len(available) > 0 {
@@ -154,6 +166,10 @@ func (m manager) change(ctx context.Context, id string, w Want) error {
 		return stream.set(ctx, stream.wanted(w))
 	}
 
+	if isFinal, err := m.installUnsimulated(ctx, id, w); isFinal {
+		return err
+	}
+
 	t, err := m.plan(ctx, id, w)
 	if err != nil {
 		return err
@@ -167,6 +183,36 @@ func (m manager) change(ctx context.Context, id string, w Want) error {
 
 		return err
 	})
+}
+
+// needsSimulation reports whether a change must be simulated first. apt itself refuses an installation that would
+// remove a package or change one on hold, and its simulation takes about as long as a small installation.
+func (m manager) needsSimulation(w Want) bool { return m.name != pkgname.Apt || w.removes() }
+
+// installUnsimulated installs a missing package if that needs no simulation. Unless its result is final, nothing has
+// changed, and a simulation has to allow or explain what apt has refused.
+func (m manager) installUnsimulated(ctx context.Context, id string, w Want) (isFinal bool, err error) {
+	if m.needsSimulation(w) {
+		return false, nil
+	}
+
+	before, pkg, err := m.find(ctx, id)
+	if err != nil || pkg.present() || before.isHeld(pkg.name) || len(before.incomplete()) > 0 {
+		return false, err
+	}
+
+	t, err := m.findAvailable(ctx, pkg, w.Version)
+	if err != nil {
+		return true, err
+	}
+
+	err = m.commit(ctx, t)
+	if err == nil || isNotAvailable(err) || ctx.Err() != nil {
+		return true, err
+	}
+
+	after, readErr := m.read(ctx)
+	return readErr != nil || !reflect.DeepEqual(before, after), err
 }
 
 // hasSucceededAnyway reports whether a transaction that ended with an error has done its work, and only packages that

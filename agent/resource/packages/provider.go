@@ -53,11 +53,12 @@ type recommender interface {
 	automatic(ctx context.Context, names []string) ([]string, error)
 }
 
-// transaction installs one package or removes some.
+// transaction installs or removes packages.
 type transaction struct {
 	install string
-	version string // from provider.versions; "" is the newest
-	from    status // the present state of install
+	version string        // from provider.versions; "" is the newest
+	from    status        // the present state of install
+	others  []transaction // additional missing packages to install; only for a batchProvider
 
 	remove  []string
 	purge   bool // with configuration files
@@ -76,6 +77,9 @@ func (t transaction) target(separator string) string {
 
 	return t.install + separator + t.version
 }
+
+// installations returns one transaction for each package to install.
+func (t transaction) installations() []transaction { return append([]transaction{t}, t.others...) }
 
 // manager compares and changes packages through the machine's provider.
 type manager struct {
@@ -117,7 +121,7 @@ func (c *Type) manager() (manager, error) {
 	m := manager{name: found.Name, sys: c.sys, lockWait: c.options.LockWait}
 	switch found.Name {
 	case pkgname.Apt:
-		m.provider = aptGet{sys: c.sys, lockWait: m.lockWait}
+		m.provider = aptGet{sys: c.sys, cache: &c.dpkg, lockWait: m.lockWait}
 	case pkgname.Dnf:
 		m.provider = dnf{sys: c.sys, rpm: c.rpm, program: found.Program, marks: &c.dnfMarks}
 	case pkgname.Zypper:
@@ -311,6 +315,13 @@ func (db database) incomplete() (names []string) {
 	}
 
 	return names
+}
+
+// removable filters names down to the packages of which a removal or a purge would find something.
+func (db database) removable(names []string, purge bool) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		return !slices.ContainsFunc(db.packages, func(s status) bool { return s.name == name && (purge || s.present()) })
+	})
 }
 
 // compareVersions orders versions as rpm does, which is close enough for the releases of pacman and apk.

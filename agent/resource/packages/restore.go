@@ -108,14 +108,16 @@ func (c *Type) Restore(ctx context.Context, id string, r resource.Release) (reso
 	plan := resource.Plan{Effect: resource.Removed}
 	w := Want{Package: resourcetype.Package{Ensure: resource.Absent}, uninstalls: true}
 
-	// The application set the hold, so the removal may lift it.
-	if r.Declares("hold") {
-		w.Hold = new(bool)
-	}
-
 	if r.Purge {
 		plan.Detail = "with its configuration, and any data that the package deletes when it is purged"
 		w.Ensure = Purged
+	}
+
+	// The application set the hold, so the removal may lift it. A batch can't.
+	plan.Want = json.RawMessage(`{"ensure":"` + w.Ensure + `"}`)
+	if r.Declares("hold") {
+		w.Hold = new(bool)
+		plan.Want = nil
 	}
 
 	// All unwanted packages of the change share one simulation.
@@ -156,7 +158,7 @@ func (c *Type) Restore(ctx context.Context, id string, r resource.Release) (reso
 	dependencies := combined.claim(id, r)
 	plan.Also = without(append(without(removedAlong, dependencies), dependencies...), combined.ids)
 	plan.Do = func(ctx context.Context) error {
-		if _, err := c.apply(ctx, m, id, w); err != nil || len(dependencies) == 0 {
+		if _, err := c.apply(ctx, m, id, w); err != nil {
 			return err
 		}
 
@@ -265,6 +267,8 @@ type removal struct {
 	exact   bool              // these ids go and nothing else, and none is on hold
 	unused  []string          // their dependencies that nothing else needs
 	claimed map[string]string // id with which an unused dependency goes
+
+	postponed []string // claimed dependencies that a package on hold still needs
 }
 
 // planRemoval simulates the removal of all unwanted packages at once. It finds out which of them still have to be
@@ -366,9 +370,8 @@ func (m manager) removedWith(ctx context.Context, id string, w Want) ([]string, 
 // does nothing if the removal would take along a package that the change does not remove anyway.
 func (m manager) removeDependencies(ctx context.Context, t transaction, all *removal) error {
 	db, err := m.read(ctx)
-	t.remove = slices.DeleteFunc(slices.Clone(t.remove), func(name string) bool { // some have gone with the package
-		return !slices.ContainsFunc(db.packages, func(s status) bool { return s.name == name })
-	})
+	t.remove = db.removable(slices.Concat(t.remove, all.postponed), t.purge) // some have gone with the package
+	all.postponed = nil
 	if err != nil || len(t.remove) == 0 {
 		return err
 	}
@@ -383,7 +386,14 @@ func (m manager) removeDependencies(ctx context.Context, t transaction, all *rem
 		return err
 	}
 
-	if err := m.withoutHolds(ctx, t.removed, func() error { return m.commit(ctx, t) }); err != nil {
+	// Packages that were installed together claim each other's dependencies. Only a package's own step knows whether its
+	// hold may be lifted.
+	if slices.ContainsFunc(t.removed, db.isHeld) {
+		all.postponed = t.remove
+		return nil
+	}
+
+	if err := m.commit(ctx, t); err != nil {
 		return fmt.Errorf("remove the dependencies that the package brought: %w", err)
 	}
 

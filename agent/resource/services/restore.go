@@ -69,15 +69,13 @@ func (c *Type) Restore(ctx context.Context, id string, r resource.Release) (reso
 	current := service.switches
 	target := old.switches
 
-	// r.Package is the package whose installation created the service, and old.Package the one that owned its unit file
-	// when it was recorded.
-	packageIsRemoved := r.Change.Effect(ctx, "packages", r.Package).Gone() ||
-		r.Change.Effect(ctx, "packages", old.Package).Gone()
+	// old.Package is the package that owned the unit file when it was recorded.
+	packageIsRemoved := r.LosesPackages(ctx) || r.Change.Effect(ctx, "packages", old.Package).Gone()
 
-		// r.Added means that the service did not exist before the application's first change. It is the application's own if
-		// no package brought it, and either an earlier step created it (r.Exists) or the application declares whether it
-		// runs.
-	addedByApplication := r.Added && r.Package == "" && (r.Exists || r.Declares("running"))
+	// r.Added means that the service did not exist before the application's first change. It is the application's own if
+	// no package brought it, and either an earlier step created it (r.Exists) or the application declares whether it
+	// runs.
+	addedByApplication := r.Added && len(r.Packages) == 0 && (r.Exists || r.Declares("running"))
 	goesAway := r.Purge || addedByApplication || packageIsRemoved
 	switch {
 	// The first phase has stopped the service. Only a unit that outlasts its files is left to disable.
@@ -104,8 +102,8 @@ func (c *Type) Restore(ctx context.Context, id string, r resource.Release) (reso
 	}
 
 	plan := resource.Unchanged()
-	if r.Package != "" {
-		plan.Detail = "it belongs to package " + r.Package
+	if len(r.Packages) > 0 {
+		plan.Detail = "it belongs to package " + cmp.Or(old.Package, strings.Join(r.Packages, " or "))
 	}
 
 	if want, words := switchTo(current, target); len(want) > 0 {

@@ -101,7 +101,7 @@ func (c *Type) Restore(ctx context.Context, id string, release resource.Release)
 	case !release.Exists && !release.Purge && release.WasAbsent():
 		return resource.Foreign(), nil
 	// The user existed before, or came with a package.
-	case !release.Added || release.Package != "":
+	case !release.Added || len(release.Packages) > 0:
 		return c.planAttributes(id, release, old, current)
 	}
 

@@ -30,6 +30,7 @@ by_hand() { apt-get -y install "$1"; }
 automatic() { apt-mark showauto | grep -qx "$1"; }
 upgrade() { apt-get -y -o Dpkg::Options::=--force-confold upgrade; }
 listing() { dpkg-query -W -f '${db:Status-Status} ${Package} ${Version}\n' | sed -n 's/^installed //p'; }
+count_transactions() { grep -c ^Commandline /var/log/apt/history.log; }
 add_broken() { echo "deb $1 ./" >/etc/apt/sources.list.d/broken.list; }
 
 add_extra() {

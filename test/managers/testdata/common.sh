@@ -10,6 +10,7 @@
 #   add_extra   adds $repo as "extra", which is used only on request (apt, dnf, zypper)
 #   add_updates NAME VERSION  makes $repo the only repository, with a security update (apt, dnf, zypper)
 #   hold        holds a package as a person would (apt, dnf, zypper)
+#   count_transactions  prints how many transactions have installed or removed packages (apt, dnf)
 set -e
 repo=/srv/repo
 

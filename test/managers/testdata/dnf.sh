@@ -11,6 +11,7 @@ setup() {
 by_hand() { dnf -y install "$1"; }
 automatic() { ! dnf -q --disablerepo='*' repoquery --userinstalled --qf '%{name}' | grep -qx "$1"; }
 upgrade() { dnf -y upgrade; }
+count_transactions() { dnf history list | grep -c '^ *[0-9]'; }
 add_broken() { printf "[broken]\nname=broken\nbaseurl=%s\nskip_if_unavailable=0\n" "$1" >/etc/yum.repos.d/broken.repo; }
 
 add_extra() {
