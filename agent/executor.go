@@ -113,7 +113,8 @@ type execution struct {
 
 	startedBy map[string]int // for each service with a handler that this order has started, the number of that step
 
-	restartedEarly []int // the steps whose restart has run ahead of its turn (port_handover.go)
+	restartedEarly []int         // the steps whose restart has run ahead of its turn (port_handover.go)
+	refusedEarly   map[int]error // the step whose early restart has failed
 
 	nextBatch  int                   // the first step that may start a batch, after one was refused
 	batchDiffs map[int]resource.Diff // what differed before the latest batch, by step
@@ -670,6 +671,8 @@ func (ex *execution) skip(begun *journal.Begun, r *wire.StepResult) bool {
 	case canceled && ex.steps == nil:
 		r.Status = wire.StatusInterrupted
 		r.Error = interruptedText
+	case ex.refusedEarly[r.Step] != nil:
+		fail(r, ex.refusedEarly[r.Step])
 	case ex.isSkipped(r.Step):
 		r.Status = wire.StatusSkipped
 		r.Error = "skipped: an earlier step failed"

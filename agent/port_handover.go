@@ -3,7 +3,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"regexp"
 	"slices"
 
@@ -34,7 +33,7 @@ func (ex *execution) startAfterRestarts(ctx context.Context, s step, r *wire.Ste
 		}
 
 		if err := ex.restartEarly(ctx, later); err != nil {
-			fail(r, fmt.Errorf("%s\nrestarting %s first has failed too: %w", r.Error, later.Resource, err))
+			ex.refusedEarly = map[int]error{later.num: err}
 			return nil
 		}
 

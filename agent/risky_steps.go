@@ -10,6 +10,8 @@ import (
 // A risky step may stay only if it has taken effect, because its check would otherwise test the old state, and the next
 // boot could still cut the machine off. A failure that has nothing to do with the risky steps reverts nothing.
 
+const firewallType = "firewall"
+
 // riskyChanges is a list of risky steps that have changed the machine.
 type riskyChanges []step
 
@@ -36,7 +38,7 @@ func (s step) isTriggeredBy(cause step) bool {
 func (changes riskyChanges) need(s step) bool {
 	return slices.ContainsFunc(changes, func(change step) bool {
 		// An unconditional action doesn't say which resources it loads. Firewall rules need none.
-		mayLoad := s.Verb == wire.VerbAct && !s.IfNotified && change.Type != "firewall"
+		mayLoad := s.Verb == wire.VerbAct && !s.IfNotified && change.Type != firewallType
 		return s.isTriggeredBy(change) || (s.sharesApplication(change) && (s.isRisky() || mayLoad))
 	})
 }
@@ -50,13 +52,19 @@ func (ex *execution) hasUnfinishedRiskyStep() bool {
 		case wire.StatusOK:
 			return false
 		case wire.StatusSkipped:
-			return changes.need(s)
+			// All applications share one ruleset, so a port may have moved to the skipped rules.
+			return changes.need(s) || (s.Type == firewallType && slices.ContainsFunc(changes, ex.editsFirewall))
 		default:
 			// Any other step of the application may have failed because of the change. For a service, the verdict decides.
 			mayBeVictim := !s.controlsUnit() && slices.ContainsFunc(changes, s.sharesApplication)
 			return s.isRisky() || changes.need(s) || mayBeVictim
 		}
 	})
+}
+
+// editsFirewall reports whether a step changes or removes rules that an earlier order has applied.
+func (ex *execution) editsFirewall(s step) bool {
+	return s.Type == firewallType && ex.a.store.want(s.Type, s.Resource) != nil
 }
 
 // hasRiskyFailure reports whether a risky step is unfinished, or needs a service that has a problem.
@@ -76,6 +84,11 @@ func (ex *execution) hasRiskyFailure(v verdict) bool {
 // has failed. Handlers may come last in an order, and skipping this one would revert all applications.
 func (ex *execution) completesRiskyStep(handler step) bool {
 	if !handler.IfNotified || !slices.ContainsFunc(ex.listRiskyChanges(), handler.isTriggeredBy) {
+		return false
+	}
+
+	// The step of a container that isn't ready has succeeded, but the handler may send requests to it.
+	if len(ex.unready) > 0 {
 		return false
 	}
 

@@ -391,11 +391,14 @@ func (ex *execution) addRefusals(v *verdict) {
 	for unit, num := range v.steps {
 		s := ex.steps[num]
 		hasFailed := s.Type == servicesType && s.Verb != wire.VerbRelease && ex.results[num].Status == wire.StatusError
-		if hasFailed && len(v.problems) == 0 && ex.a.health.Worked(unit) {
-			v.problems = []health.Problem{{Unit: unit, Reason: "has not accepted the change"}}
+		if hasFailed && ex.a.health.Worked(unit) && !slices.ContainsFunc(v.problems, ex.isRegression) {
+			v.problems = append(v.problems, health.Problem{Unit: unit, Reason: "has not accepted the change"})
 		}
 	}
 }
+
+// isRegression reports whether a problem is about a unit that worked before the order.
+func (ex *execution) isRegression(p health.Problem) bool { return ex.a.health.Worked(p.Unit) }
 
 // culpritOf returns the step that reports the problems of a verdict.
 func (ex *execution) culpritOf(v verdict) int {
@@ -423,7 +426,7 @@ func (ex *execution) defaultCulprit() int {
 // keepReason says why the problems of a verdict must not revert the order, or returns "".
 func (ex *execution) keepReason(v verdict) string {
 	// A service that replaces a working one under another name has a version to return to as well.
-	hasOldVersion := slices.ContainsFunc(v.problems, func(p health.Problem) bool { return ex.a.health.Worked(p.Unit) })
+	hasOldVersion := slices.ContainsFunc(v.problems, ex.isRegression)
 	for unit, num := range v.steps {
 		hasOldVersion = hasOldVersion || (ex.hasRemoved(ex.steps[num]) && ex.a.health.Worked(unit))
 	}
@@ -456,7 +459,10 @@ func (ex *execution) hasRemoved(last step) bool {
 // run the old version again, the order's restarts are no longer due.
 func (ex *execution) judgeRollback(ctx context.Context, reach func(context.Context) error) error {
 	v := ex.awaitRestored(ctx)
-	needsAccess := ex.trial.HasKeptAccess() && (len(v.problems) > 0 || ex.trial.IsCutOff(ctx, reach))
+
+	// A second rollback would interrupt a service that is recovering its data.
+	stillFails := len(v.problems) > 0 && !slices.ContainsFunc(v.problems, health.Problem.IsStarting)
+	needsAccess := ex.trial.HasKeptAccess() && (stillFails || ex.trial.IsCutOff(ctx, reach))
 	if needsAccess && ctx.Err() == nil {
 		if err := ex.a.retryWrite(ctx, func() error { return ex.trial.UndoAccess(ctx) }); err != nil {
 			return err

@@ -53,6 +53,8 @@ func TestRollbackDoesNoHarmOfItsOwn(t *testing.T) {
 		"AccessStaysRevoked":       keepsAccessRevoked,
 		"HandMadeServiceIsRescued": rescuesHandMadeService,
 		"HealthyRestStays":         keepsHealthyRest,
+		"MovedPortStaysOpen":       keepsMovedPortOpen,
+		"RefusedHandoverIsUndone":  undoesRefusedHandover,
 		"UnrelatedCrashIsIgnored":  ignoresUnrelatedCrash,
 	})
 }
@@ -114,6 +116,25 @@ func keepsHealthyRest(r *rig) {
 	r.failsOnHost(apply, "command migrate")
 	r.expect("grep -h . /etc/proxy /run/proxy; touch /run/migrated", "two\ntwo")
 	r.muster(apply...)
+}
+
+func keepsMovedPortOpen(r *rig) {
+	const (
+		rules = `%s: {firewall: [{name: %[1]s, rules: [{action: accept, protocol: tcp, ports: [%d]}]}]}`
+		setup = `between: {commands: [{name: prepare, check: "false", run: "false"}]}`
+	)
+	r.muster(r.assign(fmt.Sprintf(rules, "all", 4443))...)
+	r.failsOnHost(r.assign(fmt.Sprintf(rules, "all", 22), setup, fmt.Sprintf(rules, "site", 4443)), "undone")
+	r.contains(r.sh("nft list ruleset"), "4443")
+}
+
+func undoesRefusedHandover(r *rig) {
+	const edge = `edge: {files: [{path: /etc/edge, content: %s, notify: reload edge}], services: [edge, %s]}`
+	r.writeService("edge", sleepForever, "ExecReload=/bin/grep -v typo /etc/edge")
+	r.writeService("heir", "ExecStartPre=/bin/sh -c 'echo Address already in use; sleep 1; false'", sleepForever)
+	r.muster(r.assign(fmt.Sprintf(edge, "one", ""))...)
+	r.failsOnHost(r.assign(fmt.Sprintf(edge, "typo", "heir")), "edge.service has not accepted the change")
+	r.expect("cat /etc/edge", "one")
 }
 
 func ignoresUnrelatedCrash(r *rig) {
