@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/muster-hq/muster/agent/health"
 	"github.com/muster-hq/muster/agent/risky"
@@ -90,6 +91,12 @@ func (ex *execution) recordServices(ctx context.Context, s step) error {
 	mayAffectService := s.mayTouchService() || (s.isAccount() && ex.trial != nil)
 	if a.health == nil || !mayAffectService || a.health.HasBegun() {
 		return nil
+	}
+
+	// A service may take the agent down before its first regular report. The server would then take the host for one that
+	// was offline all along, and tell the user not to wait.
+	if !a.local {
+		a.outbox.setProgress(&wire.Result{Agent: a.identity.Agent, Order: ex.order.ID, At: time.Now().UTC()})
 	}
 
 	err := caller{log: a.log, limit: a.stepTimeout}.guard(ctx, "health", func(ctx context.Context) error {
