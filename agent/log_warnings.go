@@ -7,12 +7,12 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
-	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // logWarning quotes the errors that a working service has logged. It may have ignored a part of its new files.
 func (ex *execution) logWarning(v verdict, unit string) string {
-	return wire.LogWarningPrefix + unit + ": " + ex.maskSecrets(v, strings.Join(v.loggedErrors[unit], "\n"))
+	return resourcetype.LogWarningPrefix + unit + ": " + ex.maskSecrets(v, strings.Join(v.loggedErrors[unit], "\n"))
 }
 
 // addLogWarnings adds the warnings of a verdict to the output of its steps, in which the server masks all secrets.

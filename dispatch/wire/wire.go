@@ -227,9 +227,6 @@ type Remarks struct {
 	EditNote string `json:"editNote,omitempty"`
 }
 
-// LogWarningPrefix starts the line of a step's output that quotes the first error which a working service has logged.
-const LogWarningPrefix = "warning: errors in the log of "
-
 // StepTime says when a step ran, in Unix milliseconds.
 type StepTime struct {
 	Step    int   `json:"step"`

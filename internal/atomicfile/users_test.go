@@ -19,6 +19,7 @@ func TestNoOtherCodeReplacesFiles(t *testing.T) {
 		"agent/resource/system/dropins.go",        // disables files of the machine
 		"agent/resource/users/removal.go",         // disables the crontab of a removed user
 		"agent/store.go",                          // sets a damaged file aside
+		"agent/upgrade/fallback.go",               // reinstalls the previous binary
 		"agent/upgrade/upgrade.go",                // installs a binary after its trial
 		"cluster/keys.go",                         // sets a damaged file aside
 		"cluster/storage/sink.go",                 // directories

@@ -64,3 +64,6 @@ const (
 // Unhealthy is a key in an observed state. Its value says why a running service or container doesn't work, and may
 // quote its health check.
 const Unhealthy = "unhealthy"
+
+// LogWarningPrefix starts the line of a step's output that quotes the first error which a working service has logged.
+const LogWarningPrefix = "warning: errors in the log of "

@@ -14,9 +14,9 @@ import (
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
-	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // allSkipped is the reason shown for a run that counts as failed although none of its hosts failed.
@@ -590,7 +590,7 @@ const maxWarning = 300
 // logWarnings returns the lines of a task's masked output that warn about errors in a service's log.
 func logWarnings(output string) (warnings []string) {
 	for line := range strings.SplitSeq(output, "\n") {
-		if strings.HasPrefix(line, wire.LogWarningPrefix) {
+		if strings.HasPrefix(line, resourcetype.LogWarningPrefix) {
 			warnings = append(warnings, model.CutText(model.PlainText(line), maxWarning))
 		}
 	}
