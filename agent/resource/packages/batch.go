@@ -207,7 +207,7 @@ func (b *batch) installation(ctx context.Context) (transaction, error) {
 	}
 
 	b.members = b.members[:1+len(t.others)]
-	return t, nil
+	return t, nil //nolint:nilerr // the step of the package that is not available reports that
 }
 
 // runBatch implements resource.Batch.Do.

@@ -99,3 +99,5 @@ func HasHealthCheck(res model.Resource) bool {
 	service, ok := res.(*model.Service)
 	return ok && service.Health != ""
 }
+
+func hasReleasedRevisions(ro *model.RolloutRow) bool { return len(ro.Revisions) > 0 && !ro.Unreleased }

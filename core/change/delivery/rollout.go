@@ -232,7 +232,7 @@ func (w *write) beginRollout(tx *state.Tx, ro *model.RolloutRow, requested model
 	}
 
 	// An unreleased rollout knows all its hosts only at its release.
-	if len(ro.Revisions) > 0 && !ro.Unreleased {
+	if hasReleasedRevisions(ro) {
 		SetDependents(tx, ro, nil)
 	}
 
