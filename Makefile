@@ -111,7 +111,7 @@ bench-scale: build ## measure large clusters (over an hour, 30 GB of disk); ONLY
 	@$(BUILD_BENCH)
 	@exec .cache/bench -bin bin $(if $(STORE),-store $(STORE)) -only $(or $(ONLY),$(SCALE)) $(if $(KEEP),-keep) $(if $(AGED),-aged $(AGED))
 
-bench-agent: build ## compare the agent with Puppet, CFEngine and Ansible (needs root; 25 minutes on an idle machine)
+bench-agent: build ## compare the agent with Puppet, CFEngine and Ansible (needs root; 16 minutes on an idle machine)
 	@scripts/setup-bench-agent
 	@$(BUILD_BENCH)
 	@exec .cache/bench -bin bin -only converge
