@@ -34,7 +34,7 @@ func (ex *execution) startAfterRestarts(ctx context.Context, s step, r *wire.Ste
 
 		if err := ex.restartEarly(ctx, later); err != nil {
 			ex.refusedEarly = map[int]error{later.num: err}
-			return nil
+			return nil //nolint:nilerr // the later step reports it
 		}
 
 		hasRestarted = true
