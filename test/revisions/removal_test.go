@@ -211,6 +211,16 @@ func TestRevertedRemovalThatWasWaitingForAnotherRolloutNeverRuns(t *testing.T) {
 	s.expectKept(s.p1, s.p2, s.s1)
 }
 
+func TestCanceledRemovalThatWasWaitingForAnotherRolloutNeverRuns(t *testing.T) {
+	s := newShop(t)
+	s.do(action("name:p3", "label", object{"labels": object{"tier": "none"}}))
+	addition := s.hold(apply(updateRole("base", "*", "motd", "web")))
+	removal := s.do(apply(assignToWeb()).with("batch=1"))
+	s.do(control(removal, "cancel"))
+	s.do(control(addition, "cancel"))
+	s.expectKept(s.p1, s.p2, s.s1)
+}
+
 func TestFailedPurgeEndsWhenTheApplicationIsAssignedAgain(t *testing.T) {
 	for _, isInFlight := range []bool{false, true} {
 		t.Run(fmt.Sprint("in flight: ", isInFlight), func(t *testing.T) {
