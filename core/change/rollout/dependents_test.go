@@ -210,6 +210,22 @@ func TestDependentsAreCheckedAfterAHostHasCaughtUp(t *testing.T) {
 	s.expect(id, model.RolloutSucceeded, "")
 }
 
+func TestDependentsAreCheckedAfterAnExpiredOrderHasSucceeded(t *testing.T) {
+	s := newTiers(t, 2, checkedShop)
+	id := s.Begin(model.Waves{}, s.editDB("closed"))
+	order := s.Order(s.IDs["h00"], "late")
+	s.Advance(2 * time.Hour)
+	s.Do(func(tx *state.Tx) error { return coretest.Err(agents.ExpireOrder(tx, order.ID)) })
+	s.Lead()
+	s.answer(0)
+
+	s.Reply("h00", order.ID, agents.StepOutcome{OK: true, Changed: true})
+	s.Settle()
+	s.breakShop("h01")
+	s.answer(1)
+	s.expect(id, model.RolloutFailed, "service shop on Default/h01")
+}
+
 func TestDependentsAreCheckedWhileAnotherHostIsOffline(t *testing.T) {
 	s := newTiers(t, 3, checkedShop)
 	s.change(model.Waves{}, s.setTier("h02", "db"))

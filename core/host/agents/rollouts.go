@@ -312,6 +312,12 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 		}
 	}
 
+	if result == model.RolloutSucceeded && row.State == model.RolloutFailed {
+		if err := reopenForDependents(tx, row.Rollout); err != nil {
+			return err
+		}
+	}
+
 	row.State = result
 	row.Leaving = false
 	row.Reason = Truncate(reason, maxReason)
@@ -330,6 +336,18 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 	}
 
 	return state.Put(tx, row)
+}
+
+// reopenForDependents hands an ended rollout back to the leader if it has dependent roles. They have yet to run their
+// health checks after a host's late success.
+func reopenForDependents(tx *state.Tx, rolloutKey string) error {
+	ro, ok := state.Edit[model.RolloutRow](tx, rolloutKey)
+	if !ok || ro.Active || ro.Dependents == nil || ro.Outcome != "" {
+		return nil
+	}
+
+	ro.Active = true
+	return state.Put(tx, ro)
 }
 
 func isRevisionWithoutWaves(r state.Reader, rolloutKey string) bool {
