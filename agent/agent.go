@@ -163,6 +163,8 @@ type Agent struct {
 	binary     *upgrade.Binary
 	// local is set for the agent inside a Local, which fails on a full disk instead of keeping its user waiting.
 	local bool
+	// announceWait is LocalOptions.Waiting.
+	announceWait func(units []string)
 }
 
 // Open returns an agent for an enrolled machine. From the directory o.State it loads the keys, the journal of orders,

@@ -43,6 +43,8 @@ type LocalOptions struct {
 	Types       []resource.Type
 	StepTimeout time.Duration
 	Guard       *risky.Guard // as in Options
+	// Waiting is called before Conclude waits to see whether some units keep running. It may be nil.
+	Waiting func(units []string)
 }
 
 // OpenLocal opens or creates the journal.
@@ -62,6 +64,7 @@ func OpenLocal(o LocalOptions) (*Local, error) {
 	}
 
 	a.local = true
+	a.announceWait = o.Waiting
 	a.risky.Standalone = true
 	return &Local{
 		a:       a,

@@ -270,7 +270,7 @@ func (ex *execution) judge(ctx context.Context) (v verdict, err error) {
 	}
 
 	if v.err == nil {
-		v.problems, v.err = m.Wait(ctx, v.judged)
+		v.problems, v.err = ex.waitFor(ctx, v.judged)
 	}
 
 	// A service that runs well may still have broken the ones that need it, as with a new port.
@@ -293,6 +293,15 @@ func (ex *execution) judge(ctx context.Context) (v verdict, err error) {
 	}
 
 	return v, nil
+}
+
+// waitFor is health.Monitor.Wait, but first tells the user of a standalone run about the wait.
+func (ex *execution) waitFor(ctx context.Context, services health.Services) ([]health.Problem, error) {
+	if ex.a.announceWait != nil && len(services) > 0 {
+		ex.a.announceWait(slices.Sorted(maps.Keys(services)))
+	}
+
+	return ex.a.health.Wait(ctx, services)
 }
 
 // listServices returns what the applications expect of their services after the order. It sets v.steps, and adds the
@@ -530,7 +539,7 @@ func (ex *execution) awaitRestored(ctx context.Context) verdict {
 	maps.DeleteFunc(v.judged, func(unit string, _ health.Service) bool { return !m.Worked(unit) })
 	ex.startIfDown(ctx, v.judged)
 	if v.err == nil {
-		v.problems, v.err = m.Wait(ctx, v.judged)
+		v.problems, v.err = ex.waitFor(ctx, v.judged)
 	}
 
 	return v

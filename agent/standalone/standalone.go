@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -207,6 +208,9 @@ func (r *run) execute(ctx context.Context, all []resource.Type) (err error) {
 		Types:       all,
 		StepTimeout: r.StepTimeout,
 		Guard:       r.Guard,
+		Waiting: func(units []string) {
+			fmt.Fprintln(r.Stderr, "Checking the health of", r.mask(strings.Join(units, ", ")))
+		},
 	})
 	if err != nil {
 		return err

@@ -546,7 +546,7 @@ services: [notes]`, program))
 	}
 
 	out, _ := apply("", "exec sleep 1d")
-	r.contains(out, "3 changed, 0 unchanged, 0 failed")
+	r.contains(out, "Checking the health of notes.service", "3 changed, 0 unchanged, 0 failed")
 	out, err := apply("", "echo no database; sleep 2")
 	r.contains(fmt.Sprint(out, err), "notes.service keeps restarting", "no database", "running again", "0 changed")
 	r.expect("cat /opt/notes.sh", "exec sleep 1d")
