@@ -334,3 +334,21 @@ func TestHostKeepsAnApplicationThatOnlyTwoRolloutsTogetherRestore(t *testing.T) 
 		}
 	}
 }
+
+func TestHostThatMissedARemovalWaitsForItsMoveBack(t *testing.T) {
+	move := func(env string) request { return action("name:p2", "move", object{"environment": env}) }
+	for verb, uninstalls := range map[string]int{"resume": 0, "cancel": 1} {
+		t.Run(verb, func(t *testing.T) {
+			s := newShop(t)
+			s.do(apply(updateRole("web", "env:Prod", "web")))
+			s.setOffline(s.p2, true)
+			s.do(move("Staging"))
+			back := s.hold(move("Prod"))
+			s.reconnect(s.p2)
+			s.expectNever("uninstall-web", s.p2)
+
+			s.do(control(back, verb))
+			s.expectRuns(s.p2, "uninstall-web", uninstalls)
+		})
+	}
+}

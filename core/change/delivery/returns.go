@@ -131,7 +131,7 @@ func upcomingTurns(r state.Reader, orgID, hostID string) (turns []upcomingTurn) 
 	}
 
 	for _, ro := range OpenActions(r, orgID) {
-		mayAssign := ro.Action.Action == "install" || ro.Action.Action == "label"
+		mayAssign := slices.Contains([]string{"install", "label", "move"}, ro.Action.Action)
 		if mayAssign && ro.Outcome == "" && awaitsAction(r, ro, hostID) {
 			turns = append(turns, upcomingTurn{rollout: ro.ID, action: ro.Action})
 		}
@@ -184,7 +184,7 @@ func assignedAfter(r state.Reader, hostID string, turns []upcomingTurn) []string
 }
 
 // assignedIn returns the IDs of the applications that a view's host would have in a future version of the state, after
-// some actions that install an application or set labels.
+// some actions that install an application, set labels or move the host.
 func assignedIn(future state.Reader, view revision.View, actions ...*model.HostAction) (assigned []string) {
 	host, ok := state.Get[model.HostRow](future, view.HostID())
 	if !ok {
@@ -193,10 +193,18 @@ func assignedIn(future state.Reader, view revision.View, actions ...*model.HostA
 
 	latest := revision.Latest(view)
 	for _, action := range actions {
-		if action.Action == "label" {
+		switch action.Action {
+		case "label":
 			host = Relabeled(host, action.Labels)
-		} else if app, err := lookup.ByName[model.ApplicationRow](latest, host.OrgID, action.Application); err == nil {
-			assigned = append(assigned, app.ID)
+		case "move":
+			if env, err := lookup.ByName[model.EnvironmentRow](latest, host.OrgID, action.Environment); err == nil {
+				host = new(*host)
+				host.OwnerID = env.ID
+			}
+		default:
+			if app, err := lookup.ByName[model.ApplicationRow](latest, host.OrgID, action.Application); err == nil {
+				assigned = append(assigned, app.ID)
+			}
 		}
 	}
 
