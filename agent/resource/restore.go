@@ -116,6 +116,10 @@ func (r Release) WasAbsent() bool {
 // it because an application declared it absent.
 func (r Release) ShouldRecreate() bool { return r.WasAbsent() && r.Exists && !r.Added && !r.Purge }
 
+// UndoesRemoval reports whether a resource that is missing has to return, because the release rolls back the change
+// that has removed it.
+func (r Release) UndoesRemoval() bool { return r.Undo && r.Exists }
+
 // LosesPackages reports whether the resource came with packages, and the change removes all of them.
 func (r Release) LosesPackages(ctx context.Context) bool {
 	return len(r.Packages) > 0 && !slices.ContainsFunc(r.Packages, func(id string) bool {

@@ -56,8 +56,8 @@ func (c *Type) Restore(ctx context.Context, id string, release resource.Release)
 	// ENOTDIR means that a parent is not a directory, so the directory is simply missing.
 	case err != nil && !errors.Is(err, syscall.ENOTDIR):
 		return resource.Plan{}, err
-	// The directory existed originally, and the agent removed it because it was declared absent.
-	case !exists && release.ShouldRecreate():
+	// The directory existed originally, and the agent removed it because it was declared absent or was released.
+	case !exists && (release.ShouldRecreate() || release.UndoesRemoval()):
 		return c.planCreation(id, release)
 	case !exists:
 		return resource.Plan{Effect: resource.Missing}, nil

@@ -87,7 +87,7 @@ func (c *Type) Restore(ctx context.Context, id string, release resource.Release)
 	switch {
 	// The user existed originally, and the agent deleted it because it was declared absent. An uninstall brings it back.
 	// Merely editing that declaration out of the application (Dropped) does not, so that revoked access stays revoked.
-	case release.ShouldRecreate() && !release.Dropped && (!exists || halfRestored):
+	case release.ShouldRecreate() && !release.Dropped && (!exists || halfRestored), !exists && release.UndoesRemoval():
 		return resource.Plan{
 			Effect: resource.Restored,
 			Detail: "it was removed",
