@@ -108,8 +108,9 @@ type execution struct {
 	failures int               // number of steps with an error
 	remarks  int               // number of releases that explained why their resource stays
 
-	newChecks map[int]bool     // the steps that give a service another health check
-	unready   []health.Problem // of the container at which the order has stopped
+	newChecks    map[int]bool     // the steps that give a service another health check
+	hasOldChecks bool             // a service had a health check before the order
+	unready      []health.Problem // of the container at which the order has stopped
 
 	startedBy map[string]int // for each service with a handler that this order has started, the number of that step
 
@@ -158,7 +159,7 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, allowChecks fun
 
 	// If a step could cut the machine off or break a service, the order runs as a trial, which conclude keeps or reverts
 	// as a whole.
-	ex.findNewChecks()
+	ex.findChecks()
 	ex.openTrial(fmt.Sprint("change ", p.Order.ChangeNum))
 
 	// Keep the agent's own work from being named as the cause of drift.

@@ -165,7 +165,7 @@ func (l *Local) Begin(steps []wire.Step) {
 	}
 
 	l.ex.addArguments()
-	l.ex.findNewChecks()
+	l.ex.findChecks()
 	l.ex.owned = l.ex.newChange() // its Begin is never called, because standalone runs have no uninstall
 }
 

@@ -1,12 +1,16 @@
 package agent
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"path"
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/agent/health"
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
@@ -70,13 +74,95 @@ func (ex *execution) keptSteps(failed ...int) (kept []int) {
 	for _, r := range ex.results[:min(len(ex.results), len(ex.steps))] {
 		s := ex.steps[r.Step]
 		mayBeNeeded := hasFailed[s.Origin.Application] || (s.Verb == wire.VerbRelease && removesService[s.Origin.Application])
-		isAccess := s.Type == sshKeysType || s.Type == sudoersType || (s.isAccount() && !mayBeNeeded)
+		isKeyOrRule := s.Type == sshKeysType || s.Type == sudoersType || risky.IsAccessFile(s.Resource)
+		isAccess := isKeyOrRule || (s.isAccount() && !mayBeNeeded)
 		if isAccess && r.Status == wire.StatusOK && !s.isRisky() && !s.awaitsSuccessor() {
 			kept = append(kept, r.Step)
 		}
 	}
 
 	return kept
+}
+
+// tryEarlierAccess reverts the steps that a rollback has kept, if the machine doesn't work with them. If that repairs
+// no service, it applies them again. v is the verdict on the rollback, and the result replaces it.
+func (ex *execution) tryEarlierAccess(
+	ctx context.Context, v verdict, reach func(context.Context) error,
+) (verdict, error) {
+	if !ex.trial.HasKeptAccess() {
+		return v, nil
+	}
+
+	// A second rollback would interrupt a service that is recovering its data.
+	stillFails := len(v.problems) > 0 && !slices.ContainsFunc(v.problems, health.Problem.IsStarting)
+	isCutOff := ex.trial.IsCutOff(ctx, reach)
+	switch {
+	case ctx.Err() != nil:
+		return v, errStopping
+	case !stillFails && !isCutOff:
+		return v, nil
+	}
+
+	first := ex.trial.Record
+	if err := ex.a.retryWrite(ctx, func() error { return ex.trial.UndoAccess(ctx) }); err != nil {
+		return v, err
+	}
+
+	after := ex.awaitRestored(ctx)
+	if isCutOff || after.mayBeBetterThan(v) || !ex.repeatSteps(context.WithoutCancel(ctx), first.Kept) {
+		return after, nil
+	}
+
+	return after, ex.a.retryWrite(ctx, func() error { return ex.trial.RecordKeptAccess(first) })
+}
+
+// mayBeBetterThan reports whether one of the broken services of an earlier verdict is not known to fail anymore.
+func (v verdict) mayBeBetterThan(earlier verdict) bool {
+	fails := map[string]bool{}
+	for _, p := range v.problems {
+		fails[p.Unit] = !p.IsStarting()
+	}
+
+	return slices.ContainsFunc(earlier.problems, func(p health.Problem) bool { return !fails[p.Unit] })
+}
+
+// repeatSteps applies or releases the resources of some reverted steps again, and reports whether all have succeeded.
+func (ex *execution) repeatSteps(ctx context.Context, nums []int) bool {
+	var failures error
+	for _, num := range nums {
+		s := ex.steps[num]
+		err := ex.callLocked(ctx, s, func(call caller) error {
+			return call.guard(ctx, "repeat", func(ctx context.Context) error { return ex.repeatStep(ctx, call, s) })
+		})
+		failures = errors.Join(failures, err)
+	}
+
+	return failures == nil
+}
+
+func (ex *execution) repeatStep(ctx context.Context, call caller, s step) error {
+	switch s.Verb {
+	case wire.VerbApply:
+		want, err := ex.owned.Want(ctx, s.num)
+		if err == nil {
+			_, err = call.apply(ex.owned.WithPeers(ctx, s.Type), s.Resource, want)
+		}
+
+		return err
+	case wire.VerbRelease:
+		plan, err := ex.owned.Release(ctx, s.num)
+		if err != nil || plan.Do == nil {
+			return err
+		}
+
+		if err := plan.Do(ctx); err != nil {
+			return err
+		}
+
+		return ex.repairSuccessors(ctx, call, s)
+	default:
+		return nil
+	}
 }
 
 // mayBeSabotage reports whether a local user may have caused the failure of a step.

@@ -61,16 +61,24 @@ func (ex *execution) openTrial(title string) {
 	ex.trial = ex.a.risky.Open(ex.order.ID, title, services)
 	ex.trial.Canceled = func() bool { return ex.a.journal.Canceled(ex.order.ID) }
 	ex.trial.IsSafe = !slices.ContainsFunc(ex.steps, step.isRisky)
+	ex.trial.RunsOnce = ex.runsOnce
 	ex.failed = ex.trial.Reason != ""
 	if !ex.trial.HasBegun() {
 		ex.trial.AlreadyDue = ex.a.journal.RestartsDue()
 	}
 }
 
+// runsOnce reports whether step num is a migration, or a script that cleans up before it is removed, as in _uninstall.
+func (ex *execution) runsOnce(num int) bool {
+	s := ex.steps[num]
+	removesScript := func(later step) bool { return later.ReleasesResource() && later.Resource == s.Resource }
+	return s.Once || (!s.IfNotified && slices.ContainsFunc(ex.steps[num:], removesScript))
+}
+
 func (s step) isRisky() bool { return s.Risky != nil }
 
 func (ex *execution) needsTrial() bool {
-	mayBreakService := ex.a.health != nil && slices.ContainsFunc(ex.steps, step.mayTouchService)
+	mayBreakService := ex.a.health != nil && slices.ContainsFunc(ex.steps, ex.mayBreakService)
 	return (mayBreakService && !ex.isPatch()) || slices.ContainsFunc(ex.steps, step.isRisky)
 }
 
@@ -279,6 +287,7 @@ func (ex *execution) markUndone(aftermath string) {
 
 	for i := range ex.results {
 		r := &ex.results[i]
+		r.Remarks.Ran = i < len(ex.steps) && ex.steps[i].Verb == wire.VerbAct && r.Status == wire.StatusOK && r.Changed
 		r.Status = wire.StatusUndone
 		r.Changed = false
 		r.Error = ""

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/health"
+	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/resourcetype"
@@ -35,10 +36,11 @@ type verdict struct {
 	loggedErrors map[string][]string
 }
 
-// mayTouchService reports whether a step may start, restart or reload a service. Any step that runs a program may.
-func (s step) mayTouchService() bool {
+// mayBreakService reports whether a step may break a service in a way that the agent can see. Any step that runs a
+// program may restart one. Without a restart, only a health check shows the effect of a step.
+func (ex *execution) mayBreakService(s step) bool {
 	isPassive := slices.Contains([]string{filesType, "directories", "links", usersType, groupsType}, s.Type)
-	return !isPassive && s.Verb != wire.VerbForget && s.Verb != wire.VerbUpgrade
+	return (!isPassive || ex.hasOldChecks) && s.Verb != wire.VerbForget && s.Verb != wire.VerbUpgrade
 }
 
 // controlsUnit reports whether a step is about exactly one service or container.
@@ -63,13 +65,17 @@ func (ex *execution) owners() map[string]bool {
 	return owners
 }
 
-// findNewChecks sets ex.newChecks. It must run before the order updates the expectations.
-func (ex *execution) findNewChecks() {
+// findChecks sets ex.hasOldChecks and ex.newChecks. It must run before the order updates the expectations.
+func (ex *execution) findChecks() {
 	checkOf := func(want json.RawMessage) string {
 		var service struct{ Health string }
 		_ = json.Unmarshal(want, &service) // there may be no desired state
 		return service.Health
 	}
+
+	ex.hasOldChecks = slices.ContainsFunc(ex.a.listDeclarers(), func(ref resource.Ref) bool {
+		return checkOf(ex.a.store.want(ref.Type, ref.ID)) != ""
+	})
 
 	ex.newChecks = map[int]bool{}
 	for _, s := range ex.steps {
@@ -88,7 +94,7 @@ func (ex *execution) recordServices(ctx context.Context, s step) error {
 	a := ex.a
 
 	// Removing an account ends its processes, and their service would then seem to have been broken all along.
-	mayAffectService := s.mayTouchService() || (s.isAccount() && ex.trial != nil)
+	mayAffectService := ex.mayBreakService(s) || (s.isAccount() && ex.trial != nil)
 	if a.health == nil || !mayAffectService || a.health.HasBegun() {
 		return nil
 	}
@@ -273,8 +279,9 @@ func (ex *execution) judge(ctx context.Context) (v verdict, err error) {
 		v.problems, v.err = ex.waitFor(ctx, v.judged)
 	}
 
-	// A service that runs well may still have broken the ones that need it, as with a new port.
-	if v.err == nil && len(v.judged) > 0 && len(v.problems)+len(ex.unready) == 0 {
+	// A service can break without a restart, as when another one gets a new port, or a file a new mode. But whoever stops
+	// a service by hand expects its clients to fail.
+	if v.err == nil && (len(v.judged) > 0 || !ex.isOneAction()) && len(v.problems)+len(ex.unready) == 0 {
 		bystanders := m.Bystanders(declared, v.judged)
 		maps.Copy(v.judged, bystanders)
 		v.problems, v.err = m.WaitUntilReady(ctx, bystanders, true)
@@ -471,20 +478,11 @@ func (ex *execution) hasRemoved(last step) bool {
 }
 
 // judgeRollback waits for the services that a rollback has restored, and reports the outcome in the steps' results. If
-// the machine doesn't work with the changes to access that the rollback has kept, it reverts those too. If all services
-// run the old version again, the order's restarts are no longer due.
+// all services run the old version again, the order's restarts are no longer due.
 func (ex *execution) judgeRollback(ctx context.Context, reach func(context.Context) error) error {
-	v := ex.awaitRestored(ctx)
-
-	// A second rollback would interrupt a service that is recovering its data.
-	stillFails := len(v.problems) > 0 && !slices.ContainsFunc(v.problems, health.Problem.IsStarting)
-	needsAccess := ex.trial.HasKeptAccess() && (stillFails || ex.trial.IsCutOff(ctx, reach))
-	if needsAccess && ctx.Err() == nil {
-		if err := ex.a.retryWrite(ctx, func() error { return ex.trial.UndoAccess(ctx) }); err != nil {
-			return err
-		}
-
-		v = ex.awaitRestored(ctx)
+	v, err := ex.tryEarlierAccess(ctx, ex.awaitRestored(ctx), reach)
+	if err != nil {
+		return err
 	}
 
 	isRestored := v.err == nil && len(v.problems) == 0 && !ex.hasSkippedAny(ctx, v.touched)

@@ -133,7 +133,7 @@ func (m *Monitor) Begin(ctx context.Context, declared Services) error {
 }
 
 // Bystanders returns the declared services that passed their checks before the change, apart from the judged ones. They
-// may need a service that the change has touched.
+// may need something that the change has touched.
 func (m *Monitor) Bystanders(declared, judged Services) Services {
 	bystanders := Services{}
 	for name, u := range m.load().Before {

@@ -3,6 +3,7 @@ package risky
 import (
 	"context"
 	"os"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -10,6 +11,13 @@ import (
 	"github.com/muster-hq/muster/agent/ownership"
 	"github.com/muster-hq/muster/agent/sys"
 )
+
+// IsAccessFile reports whether the id of a resource is a standard file with sudo rules or authorized keys, or an entry
+// in such a file.
+func IsAccessFile(id string) bool {
+	name, _, _ := strings.Cut(id, "#")
+	return name == "/etc/sudoers" || path.Dir(name) == "/etc/sudoers.d" || strings.HasSuffix(name, "/authorized_keys")
+}
 
 // HasKeptAccess reports whether a rollback has left changes to accounts, keys or sudo rules in place. Their snapshots
 // then stay until Trial.UndoAccess or Trial.DeleteSnapshots is called.
@@ -40,6 +48,15 @@ func (t *Trial) UndoAccess(ctx context.Context) error {
 		t.Ended = time.Time{}
 		t.Confirmed = true // the guard has exited
 		return t.m.undo(ctx, &t.Record, t.Rejection)
+	})
+}
+
+// RecordKeptAccess returns to the record from before UndoAccess. Call it after applying the kept steps again.
+func (t *Trial) RecordKeptAccess(earlier Record) error {
+	return t.update(func() error {
+		earlier.EditNotes = t.EditNotes
+		t.Record = earlier
+		return t.m.save(&t.Record)
 	})
 }
 
@@ -88,13 +105,13 @@ func (u *rollback) noteAccess(ctx context.Context, e entry, members []string) {
 		return
 	}
 
-	switch e.Type {
-	case "users", "sshkeys":
+	switch {
+	case e.Type == "users", e.Type == "sshkeys":
 		user, _, _ := strings.Cut(e.Resource, "#")
 		u.r.RestoredAccess = append(u.r.RestoredAccess, user)
-	case "sudoers":
+	case e.Type == "sudoers", IsAccessFile(e.Resource):
 		u.r.RestoredAccess = append(u.r.RestoredAccess, "the users in "+e.name())
-	case "groups":
+	case e.Type == "groups":
 		returned := slices.DeleteFunc(u.membersOf(ctx, e), func(name string) bool { return slices.Contains(members, name) })
 		u.r.RestoredAccess = append(u.r.RestoredAccess, returned...)
 	}

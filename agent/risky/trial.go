@@ -58,6 +58,7 @@ type entry struct {
 	Risky    bool
 	Recorded bool            // the ledger has a snapshot
 	Handles  bool            // it is an action that makes changed resources effective
+	Once     bool            // it is an action that a rollback must not repeat
 	Migrates bool            // the resource may have converted its data
 	Added    bool            // the resource did not exist
 	Want     json.RawMessage `json:",omitempty"`
@@ -71,6 +72,8 @@ type Trial struct {
 	Record
 	// Canceled reports whether the user has canceled the change. It may be nil.
 	Canceled func() bool
+	// RunsOnce reports whether repeating the script of a step could destroy data. It may be nil.
+	RunsOnce func(num int) bool
 	// IsSafe says that the change has no risky step, so a step may run even if it cannot be recorded.
 	IsSafe bool
 
@@ -256,6 +259,7 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 	if s.Verb == wire.VerbAct {
 		e.Action = resource.Action{Verb: s.Action, Args: s.Args}
 		e.Handles = s.Handles != ""
+		e.Once = t.RunsOnce != nil && t.RunsOnce(num)
 	}
 
 	// A rollback must run a command with its old environment.

@@ -217,6 +217,7 @@ type StepResult struct {
 type Remarks struct {
 	UndoReport        bool `json:"undoReport,omitempty"`        // its error is the report of the rollback
 	UndoCause         bool `json:"undoCause,omitempty"`         // its failure has caused the rollback
+	Ran               bool `json:"ran,omitempty"`               // it is an action that succeeded before the rollback
 	Restarted         bool `json:"restarted,omitempty"`         // it has only restarted its service
 	Kept              bool `json:"kept,omitempty"`              // the resource that it released is in use, and stays
 	RebootPending     bool `json:"rebootPending,omitempty"`     // the machine still needs a reboot

@@ -59,6 +59,73 @@ func TestRollbackDoesNoHarmOfItsOwn(t *testing.T) {
 	})
 }
 
+func TestRollbackKeepsDataAndRevocations(t *testing.T) {
+	runStories(t, map[string]func(*rig){
+		"CheckFailsWithoutARestart": undoesFileThatFailsACheck,
+		"RemovalIsUndone":           undoesRemovalWithoutRepeatingIt,
+		"UselessAccessStaysRevoked": revokesAccessThatRepairsNothing,
+	})
+}
+
+func undoesFileThatFailsACheck(r *rig) {
+	const (
+		clock = "clock: {services: [{name: clock, health: grep good /srv/page, startTimeout: 5}]}"
+		pages = "pages: {files: [{path: /srv/page, content: %s}]}"
+	)
+	r.muster(r.assign(clock, fmt.Sprintf(pages, "good"))...)
+	for range 2 {
+		r.failsOnHost(r.assign(clock, fmt.Sprintf(pages, "bad")), "clock.service was not healthy", runningAgain)
+		r.expect("cat /srv/page", "good")
+	}
+
+	r.muster(r.assign(clock, fmt.Sprintf(pages, "very good"))...)
+}
+
+func undoesRemovalWithoutRepeatingIt(r *rig) {
+	const (
+		api = "api: {files: [{path: /etc/api.conf, content: %s}], services: [api]}"
+		// A rollback repeats other scripts that follow a risky step.
+		risky = "%s: {files: [{path: /etc/%[1]s, content: a, risky: true}]}"
+		depot = `depot: {users: [{name: depot, system: true}], directories: [{path: /srv/depot, owner: depot}],
+			services: [depot], files: [{name: dump, path: /opt/dump, mode: "755", content: "#!/bin/sh\necho ran >>/run/dump"}],
+			handlers: [{on: [_uninstall], do: [{action: execute, resource: "file://dump"}]}]}`
+	)
+	r.writeService("api", "ExecStartPre=/bin/grep -v typo /etc/api.conf", sleepForever)
+	r.writeService("depot", "User=depot", "WorkingDirectory=/srv/depot", sleepForever)
+	r.muster(r.assign(fmt.Sprintf(api, "one"), fmt.Sprintf(risky, "before"), depot, fmt.Sprintf(risky, "later"))...)
+
+	r.failsOnHost(r.assign(fmt.Sprintf(api, "typo")), "the services run again")
+	r.expect("systemctl is-active depot; stat -c %U /srv/depot; cat /run/dump", "active\ndepot\nran")
+	r.muster(r.assign(fmt.Sprintf(api, "two"))...)
+	r.expect("cat /run/dump; test ! -e /srv/depot", "ran")
+}
+
+func revokesAccessThatRepairsNothing(r *rig) {
+	const (
+		key    = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl"
+		before = `people: {users: [leaver, mover], sshkeys: [{name: k, user: mover, keys: [` + key + `]}],
+			files: [{path: /etc/sudoers.d/mover, content: "mover ALL=(ALL) ALL\n"}]}`
+		after = `people: {users: [{name: leaver, ensure: absent}, mover, joiner],
+			sshkeys: [{name: j, user: joiner, keys: [` + key + `]}]}`
+		web    = "web: {files: [{path: /etc/web.conf, content: %s}], services: [web]}"
+		access = "getent passwd leaver joiner | cut -d: -f1; " +
+			"grep -sl . /home/*/.ssh/authorized_keys /etc/sudoers.d/mover || true"
+	)
+	r.writeService("web", "ExecStartPre=/bin/test ! -e /run/outage", sleepForever)
+	r.muster(r.assign(before, fmt.Sprintf(web, "one"))...)
+
+	r.sh("touch /run/outage")
+	r.failsOnHost(r.assign(after, fmt.Sprintf(web, "two")), "the old version is not running again")
+	r.expect(access, "joiner\n/home/joiner/.ssh/authorized_keys")
+	if out := r.muster("host", "show", host); strings.Contains(out, "restored the earlier access") {
+		r.t.Errorf("the error says that access was restored:\n%s", out)
+	}
+
+	r.sh("rm /run/outage")
+	r.muster(r.assign(before, fmt.Sprintf(web, "one"))...)
+	r.expect(access, "leaver\n/home/mover/.ssh/authorized_keys\n/etc/sudoers.d/mover")
+}
+
 func keepsAccessRevoked(r *rig) {
 	const (
 		key    = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl"

@@ -326,7 +326,7 @@ func (m *machine) run(steps []step) []agents.StepOutcome {
 	m.updateData(steps, outcomes, crashed != "")
 	if crashed != "" {
 		m.rollBack(before, steps)
-		return undoneOutcomes(steps, crashed)
+		return undoneOutcomes(steps, outcomes, crashed)
 	}
 
 	m.forgetCommands(steps[:len(steps)-len(m.failed)])
@@ -461,11 +461,12 @@ func (m *machine) rollBack(before *machine, steps []step) {
 }
 
 // undoneOutcomes returns the outcomes of an order that was rolled back. The last step of the crashed application
-// carries the report.
-func undoneOutcomes(steps []step, app string) (outcomes []agents.StepOutcome) {
+// carries the report. before has the outcomes up to the rollback.
+func undoneOutcomes(steps []step, before []agents.StepOutcome, app string) (outcomes []agents.StepOutcome) {
 	reporter := len(steps) - 1
 	for i, s := range steps {
 		outcomes = append(outcomes, agents.StepOutcome{Step: i, Undone: true})
+		outcomes[i].Remarks.Ran = s.Verb == "act" && before[i].Changed
 		if s.Origin.Application == app {
 			reporter = i
 		}

@@ -283,6 +283,24 @@ func TestRemovalAfterARollbackRunsItsHandler(t *testing.T) {
 	s.expectRuns(s.p1, "uninstall-web", 1)
 }
 
+func TestUninstallHandlerThatRanBeforeARollbackIsNotRepeated(t *testing.T) {
+	s := newShop(t)
+	s.do(apply(assignToWeb(), setTemplate("motd", crash)))
+	s.do(apply())
+	s.expectFinishedBy(apply(setTemplate("motd", "M2")))
+	s.expectFile("web", "", s.machines...)
+	s.expectRuns(s.p1, "uninstall-web", 1)
+}
+
+func TestApplicationThatReturnsAfterARollbackIsInstalledAndRemovedAgain(t *testing.T) {
+	s := newShop(t)
+	s.do(apply(assignToWeb(), setTemplate("motd", crash)))
+	s.expectFinishedBy(apply(assignToWeb("web"), setTemplate("motd", "M2")))
+	s.expectRuns(s.p1, "install-web", 1)
+	s.expectFinishedBy(apply(assignToWeb()))
+	s.expectRuns(s.p1, "uninstall-web", 2)
+}
+
 func TestBrokenUninstallHandlerNamesTheWaysOut(t *testing.T) {
 	for wantRuns, wayOut := range [][]request{
 		{action("*", "reapply", nil)},

@@ -54,7 +54,7 @@ func Teardown(view revision.View) Draft {
 
 // teardownProgress is what earlier teardowns have done on a machine.
 type teardownProgress struct {
-	started map[string]bool             // IDs of the applications of which they have released something
+	started map[string]bool             // IDs of the applications whose _uninstall handlers they have finished
 	applied map[resourceKey]*model.Task // the resources that the machine still has
 }
 
@@ -72,8 +72,13 @@ func teardownProgressOf(view revision.View) teardownProgress {
 			continue
 		}
 
+		hasCleanedUp := map[string]bool{} // the last script of _uninstall succeeded before a rollback
 		for _, task := range lookup.WithTasks(view, change).Tasks {
-			if task.Verb == VerbRelease && task.Status() == model.TaskOK {
+			if isUninstallAction(&task) && task.Action == actionRun {
+				hasCleanedUp[task.AppID] = task.Remarks.Ran
+			}
+
+			if task.Verb == VerbRelease && (task.Status() == model.TaskOK || hasCleanedUp[task.AppID]) {
 				progress.started[task.AppID] = true
 			}
 		}
