@@ -77,6 +77,25 @@ func TestRetiredHostLeavesItsListsBeforeItIsCleanedUpAndDeleted(t *testing.T) {
 	}
 }
 
+func TestRetirementAfterARollbackDoesNotRepeatItsCleanup(t *testing.T) {
+	s := newShop(t)
+	s.p1.crashed = func(m *machine) string {
+		if m.files[fileOf("web")] == "" {
+			return "web"
+		}
+
+		return ""
+	}
+	s.do(retire(s.p1, object{}))
+	s.expectRetired(s.p1, false)
+
+	s.p1.crashed = nil
+	s.do(retire(s.p1, object{}))
+	s.expectRetired(s.p1, true)
+	s.expectClean(s.p1)
+	s.expectRuns(s.p1, "uninstall-web", 1)
+}
+
 func TestPeersThatReadEachOtherRetireTogether(t *testing.T) {
 	s := newShop(t)
 	s.do(site(listHosts("role:web"), setTemplate("web", balancerTemplate("T2"))))

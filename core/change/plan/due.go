@@ -187,9 +187,7 @@ func recordActions(trigger *model.DueTrigger, change *model.Change, actions []*m
 
 	// Only a user can decide whether an interrupted action must run again: see ReopenInterrupted.
 	for _, task := range actions {
-		// A rollback doesn't bring back what _uninstall has deleted, so a second run might archive an empty directory.
-		hasCleanedUp := trigger.Name == onUninstall && task.Action == actionRun && task.Remarks.Ran
-		isDone[targetOf(task).String()] = task.Status() == model.TaskOK || task.IsInterrupted() || hasCleanedUp
+		isDone[targetOf(task).String()] = task.Status() == model.TaskOK || task.IsInterrupted() || hasCleanedUp(task)
 	}
 
 	isMissing := func(task model.Task) bool {

@@ -54,12 +54,18 @@ func Teardown(view revision.View) Draft {
 
 // teardownProgress is what earlier teardowns have done on a machine.
 type teardownProgress struct {
-	started map[string]bool             // IDs of the applications whose _uninstall handlers they have finished
-	applied map[resourceKey]*model.Task // the resources that the machine still has
+	started  map[string]bool             // IDs of the applications of which they have released something
+	applied  map[resourceKey]*model.Task // the resources that the machine still has
+	cleanups map[cleanup]bool            // the scripts of _uninstall that have succeeded
 }
 
+// cleanup identifies an action of an application's _uninstall handlers.
+type cleanup struct{ appID, action string }
+
+func cleanupOf(task *model.Task) cleanup { return cleanup{task.AppID, targetOf(task).String()} }
+
 func teardownProgressOf(view revision.View) teardownProgress {
-	progress := teardownProgress{started: map[string]bool{}}
+	progress := teardownProgress{started: map[string]bool{}, cleanups: map[cleanup]bool{}}
 	applied, ok := state.Get[model.AppliedRow](view, view.HostID())
 	if !ok {
 		return progress
@@ -72,14 +78,13 @@ func teardownProgressOf(view revision.View) teardownProgress {
 			continue
 		}
 
-		hasCleanedUp := map[string]bool{} // the last script of _uninstall succeeded before a rollback
 		for _, task := range lookup.WithTasks(view, change).Tasks {
-			if isUninstallAction(&task) && task.Action == actionRun {
-				hasCleanedUp[task.AppID] = task.Remarks.Ran
+			if task.Verb == VerbRelease && task.Status() == model.TaskOK {
+				progress.started[task.AppID] = true
 			}
 
-			if task.Verb == VerbRelease && (task.Status() == model.TaskOK || hasCleanedUp[task.AppID]) {
-				progress.started[task.AppID] = true
+			if hasCleanedUp(&task) {
+				progress.cleanups[cleanupOf(&task)] = true
 			}
 		}
 	}
@@ -94,7 +99,8 @@ func (t teardownProgress) addApplication(draft *Draft, p *planner) {
 	}
 
 	if !t.started[p.installation.AppID] {
-		draft.append(p.uninstall(model.Removal{}), func(*model.Task) bool { return true })
+		isLeft := func(task *model.Task) bool { return !isUninstallAction(task) || !t.cleanups[cleanupOf(task)] }
+		draft.append(p.uninstall(model.Removal{}), isLeft)
 		return
 	}
 

@@ -246,6 +246,12 @@ func mayHaveRemoved(task *model.Task) bool {
 
 func isUninstallAction(task *model.Task) bool { return slices.Contains(task.Triggers, onUninstall) }
 
+// hasCleanedUp reports whether a task is a script of _uninstall that has succeeded, even if it was then rolled back.
+// That doesn't bring back what it has deleted, so a second run might replace an archive with an empty one.
+func hasCleanedUp(task *model.Task) bool {
+	return isUninstallAction(task) && task.Action == actionRun && (task.Status() == model.TaskOK || task.Remarks.Ran)
+}
+
 // hasFailedToUninstall reports whether the machine still has what an earlier installation of the current application
 // created, because _uninstall has failed. The handler is then needed even if the next installation fails.
 func (p *planner) hasFailedToUninstall() bool {
