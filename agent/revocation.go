@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"path"
 	"slices"
 	"strings"
@@ -43,15 +42,29 @@ func (ex *execution) isSkipped(num int) bool {
 // mayRevokeAccess reports whether a step can take access away. That includes every step for keys and sudo rules: an
 // edit can drop some, and removing old ones without adding their successors would lock people out.
 func (s step) mayRevokeAccess() bool {
-	switch s.Type {
-	case sshKeysType, sudoersType:
-		return true
-	case usersType:
+	if s.Type == usersType {
 		var want struct{ Ensure string }
 		return json.Unmarshal(s.Want, &want) == nil && want.Ensure == resource.Absent
 	}
 
-	return false
+	return s.isKeyOrRule()
+}
+
+func (s step) isKeyOrRule() bool {
+	return s.Type == sshKeysType || s.Type == sudoersType || risky.IsAccessFile(s.Resource)
+}
+
+// changesOnlyAccess reports whether all steps are about accounts, keys or sudo rules, and none is risky.
+func (ex *execution) changesOnlyAccess() bool {
+	return !slices.ContainsFunc(ex.steps, func(s step) bool { return s.isRisky() || (!s.isAccount() && !s.isKeyOrRule()) })
+}
+
+// mayMoveKeys reports whether a step removes an authorized_keys file while the order reconfigures sshd. The keys may
+// have moved to a file that the old configuration doesn't read.
+func (ex *execution) mayMoveKeys(s step) bool {
+	editsSSH := func(other step) bool { return strings.HasPrefix(other.Resource, "/etc/ssh/") && ex.changed(other.num) }
+	return s.Verb == wire.VerbRelease && strings.HasSuffix(s.Resource, "/authorized_keys") &&
+		slices.ContainsFunc(ex.steps, editsSSH)
 }
 
 func (s step) isAccount() bool { return s.Type == usersType || s.Type == groupsType }
@@ -74,8 +87,7 @@ func (ex *execution) keptSteps(failed ...int) (kept []int) {
 	for _, r := range ex.results[:min(len(ex.results), len(ex.steps))] {
 		s := ex.steps[r.Step]
 		mayBeNeeded := hasFailed[s.Origin.Application] || (s.Verb == wire.VerbRelease && removesService[s.Origin.Application])
-		isKeyOrRule := s.Type == sshKeysType || s.Type == sudoersType || risky.IsAccessFile(s.Resource)
-		isAccess := isKeyOrRule || (s.isAccount() && !mayBeNeeded)
+		isAccess := (s.isKeyOrRule() && !ex.mayMoveKeys(s)) || (s.isAccount() && !mayBeNeeded)
 		if isAccess && r.Status == wire.StatusOK && !s.isRisky() && !s.awaitsSuccessor() {
 			kept = append(kept, r.Step)
 		}
@@ -109,35 +121,41 @@ func (ex *execution) tryEarlierAccess(
 	}
 
 	after := ex.awaitRestored(ctx)
-	if isCutOff || after.mayBeBetterThan(v) || !ex.repeatSteps(context.WithoutCancel(ctx), first.Kept) {
+	if isCutOff || after.isBetterThan(v) {
 		return after, nil
 	}
 
-	return after, ex.a.retryWrite(ctx, func() error { return ex.trial.RecordKeptAccess(first) })
+	// The next agent process would not continue this.
+	repeated := ex.repeatSteps(context.WithoutCancel(ctx), first.Kept)
+	return after, ex.a.retryWrite(ctx, func() error { return ex.trial.RecordKeptAccess(first, repeated) })
 }
 
-// mayBeBetterThan reports whether one of the broken services of an earlier verdict is not known to fail anymore.
-func (v verdict) mayBeBetterThan(earlier verdict) bool {
+// isBetterThan reports whether one of the broken services of an earlier verdict works now, or is still starting.
+func (v verdict) isBetterThan(earlier verdict) bool {
 	fails := map[string]bool{}
 	for _, p := range v.problems {
 		fails[p.Unit] = !p.IsStarting()
 	}
 
-	return slices.ContainsFunc(earlier.problems, func(p health.Problem) bool { return !fails[p.Unit] })
+	return v.err == nil && slices.ContainsFunc(earlier.problems, func(p health.Problem) bool { return !fails[p.Unit] })
 }
 
-// repeatSteps applies or releases the resources of some reverted steps again, and reports whether all have succeeded.
-func (ex *execution) repeatSteps(ctx context.Context, nums []int) bool {
-	var failures error
+// repeatSteps applies or releases the resources of some reverted steps again, and returns the ones that succeeded.
+func (ex *execution) repeatSteps(ctx context.Context, nums []int) (repeated []int) {
 	for _, num := range nums {
 		s := ex.steps[num]
 		err := ex.callLocked(ctx, s, func(call caller) error {
 			return call.guard(ctx, "repeat", func(ctx context.Context) error { return ex.repeatStep(ctx, call, s) })
 		})
-		failures = errors.Join(failures, err)
+		if err != nil { // it may quote a secret, and the retry of the order reports it
+			ex.a.log.Warn("could not repeat a change to access", "collection", s.Type, "resource", s.Resource)
+			continue
+		}
+
+		repeated = append(repeated, num)
 	}
 
-	return failures == nil
+	return repeated
 }
 
 func (ex *execution) repeatStep(ctx context.Context, call caller, s step) error {

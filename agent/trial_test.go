@@ -87,6 +87,20 @@ func TestRiskyStepIsCompletedAndKeptIfOnlyAnotherApplicationFails(t *testing.T) 
 	}
 }
 
+func TestRemovedKeyFileReturnsOnlyWithTheConfigurationOfSSH(t *testing.T) {
+	removal := wire.Step{Type: filesType, Resource: "/root/.ssh/authorized_keys", Verb: wire.VerbRelease}
+	for edited, staysRemoved := range map[string]bool{"/etc/motd": true, "/etc/ssh/sshd_config": false} {
+		ex := &execution{
+			steps:   []step{{Step: removal}, {Step: apply(filesType, edited, "1"), num: 1}},
+			results: []wire.StepResult{{Status: wire.StatusOK, Changed: true}, {Step: 1, Status: wire.StatusOK, Changed: true}},
+		}
+
+		if kept := ex.keptSteps(); (len(kept) == 1) != staysRemoved {
+			t.Errorf("after an edit of %s, a rollback keeps the steps %v", edited, kept)
+		}
+	}
+}
+
 func TestUndoneOrderMarksItsReportAndItsCause(t *testing.T) {
 	ex := &execution{
 		a:       &Agent{log: slog.New(slog.DiscardHandler)},

@@ -461,6 +461,8 @@ func (ex *execution) keepReason(v verdict) string {
 		return ex.migrationReason()
 	case ex.trial == nil || !ex.trial.IsOpen(), ex.isOneAction() && ex.trial.IsSafe:
 		return "this attempt has changed nothing"
+	case len(v.touched) == 0 && ex.changesOnlyAccess(): // whoever loses it could make a check fail
+		return "the change only concerns access"
 	case !hasOldVersion && !ex.hasRiskyFailure(v):
 		return "it did not run before this change either"
 	}

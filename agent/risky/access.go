@@ -51,11 +51,17 @@ func (t *Trial) UndoAccess(ctx context.Context) error {
 	})
 }
 
-// RecordKeptAccess returns to the record from before UndoAccess. Call it after applying the kept steps again.
-func (t *Trial) RecordKeptAccess(earlier Record) error {
+// RecordKeptAccess records that some of the steps that UndoAccess has reverted were applied again. earlier is the
+// record from before UndoAccess. Its report returns only if no step is missing.
+func (t *Trial) RecordKeptAccess(earlier Record, kept []int) error {
 	return t.update(func() error {
-		earlier.EditNotes = t.EditNotes
-		t.Record = earlier
+		t.Kept = kept
+		t.Left = earlier.Left
+		if slices.Equal(kept, earlier.Kept) {
+			t.Report = earlier.Report
+			t.RestoredAccess = earlier.RestoredAccess
+		}
+
 		return t.m.save(&t.Record)
 	})
 }

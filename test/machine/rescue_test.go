@@ -63,6 +63,7 @@ func TestRollbackKeepsDataAndRevocations(t *testing.T) {
 	runStories(t, map[string]func(*rig){
 		"CheckFailsWithoutARestart": undoesFileThatFailsACheck,
 		"RemovalIsUndone":           undoesRemovalWithoutRepeatingIt,
+		"RevocationAloneStays":      keepsRevocationThatFailsACheck,
 		"UselessAccessStaysRevoked": revokesAccessThatRepairsNothing,
 	})
 }
@@ -79,6 +80,13 @@ func undoesFileThatFailsACheck(r *rig) {
 	}
 
 	r.muster(r.assign(clock, fmt.Sprintf(pages, "very good"))...)
+}
+
+func keepsRevocationThatFailsACheck(r *rig) {
+	const clock = "clock: {services: [{name: clock, health: id visitor, startTimeout: 5}]}"
+	r.muster(r.assign(clock, "people: {users: [visitor]}")...)
+	r.failsOnHost(r.assign(clock, "people: {users: [{name: visitor, ensure: absent}]}"), "only concerns access")
+	r.expect("getent passwd visitor || echo gone", "gone")
 }
 
 func undoesRemovalWithoutRepeatingIt(r *rig) {
