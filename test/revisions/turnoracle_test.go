@@ -172,7 +172,9 @@ func (o *oracle) isAwaited(id string, hosts []model.RolloutHost, in input) bool 
 	return slices.ContainsFunc(hosts, func(h model.RolloutHost) bool {
 		m := o.machine(h.Host)
 		isDesired := isSetByAction || o.latest().inputs(m)[in] || (m.env == "Prod" && o.prodHead().inputs(m)[in])
-		readsList := in.key == membersKey && o.sent[m.name][in.app] != ""
+		hasApp := o.sent[m.name][in.app] != "" || o.latest().hasApp(m, in.app) ||
+			(m.env == "Prod" && o.prodHead().hasApp(m, in.app))
+		readsList := in.key == membersKey && hasApp
 		return h.State == model.RolloutPending && (isDesired || readsList) && !o.inputs[m][in]
 	})
 }
