@@ -185,6 +185,26 @@ func TestStoppedReleaseStaysStoppedUnlessItIsCorrectedForAllHosts(t *testing.T) 
 	}
 }
 
+func TestCorrectionThatTheSparedHostCannotTryGoesToOneHeldHost(t *testing.T) {
+	s := newShop(t)
+	id := s.stopAfterRelease()
+	s.do(set(s.p1.path(), "v", "v1"))
+	s.expectState(id, model.RolloutStopped)
+
+	s.do(site(createApplication(application("extra")), setTemplate("extra", "E1")))
+	unrelated := s.do(install(s.p2, "extra").with("batch=1"))
+	if s.rollout(unrelated).Released {
+		t.Error("an edit that no host has tried is released, although it corrects nothing")
+	}
+
+	s.do(control(unrelated, "cancel"))
+	correction := s.do(apply(set(prod, "v", "v2")).with("batch=1"))
+	s.expectState(correction, model.RolloutSucceeded)
+	s.expectState(id, model.RolloutSucceeded)
+	s.expectFile("web", "T1 v2 w1", s.p2, s.p3)
+	s.expectNever(bad, s.p2, s.p3)
+}
+
 func TestHostGetsTheReleasedStateAfter400Days(t *testing.T) {
 	const day = 24 * time.Hour
 

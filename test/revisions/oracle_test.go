@@ -651,7 +651,7 @@ func (o *oracle) release(t *trackedRollout) {
 	hasWaves := t.waves != waves{} || t.isPaused
 	hasSuccess := slices.Contains(slices.Collect(maps.Values(t.hosts)), model.RolloutSucceeded)
 	for _, m := range o.machines {
-		mayCatchUp := o.isOutOfReach(t, m) && (hasSuccess || t.isJoined)
+		mayCatchUp := o.isOutOfReach(t, m) && (hasSuccess || t.isJoined || o.hasSparedHolder())
 		switch {
 		case mayCatchUp || last.turns[m.name] || !o.changesHost(t, m):
 		case t.isGated && o.isClosedFor(m):
@@ -674,6 +674,15 @@ func (o *oracle) release(t *trackedRollout) {
 		r.isReleased = true
 		r.releasedAt = len(o.revisions) - 1
 	}
+}
+
+// hasSparedHolder reports whether a released rollout holds hosts back although its failed hosts have succeeded since.
+//
+// Docs: "and can't try the correction, it is released without a successful host."
+func (o *oracle) hasSparedHolder() bool {
+	return slices.ContainsFunc(o.rollouts, func(t *trackedRollout) bool {
+		return len(t.holds) > 0 && !t.isPaused && len(t.failed) > 0 && o.rollout(t.id).Counts.Failed == 0
+	})
 }
 
 // isOutOfReach reports whether a host is offline or paused, or waits for a rollout other than t.

@@ -157,6 +157,46 @@ func (s status) mayCorrect(r state.Reader, stopped *model.RolloutRow, row *model
 	return err == nil && isShared
 }
 
+// correctsHolder reports whether a released rollout holds hosts back because of untried values, and s edits those
+// values. The failed hosts have been spared, so none of them can try s. The two would wait for each other unless s is
+// released untried. One of the held hosts then goes alone.
+func (s status) correctsHolder(r state.Reader) bool {
+	seen := map[string]bool{}
+	for _, row := range s.in(model.RolloutPending) {
+		for _, holder := range s.stoppedHoldersOf(r, row.HostID) {
+			if seen[holder.ID] || holder.Unreleased || !holder.StoppedBy(model.StopUntried) {
+				continue
+			}
+
+			seen[holder.ID] = true
+			if s.editsSuspects(r, load(r, holder).evidence(r)) {
+				return true
+			}
+		}
+	}
+
+	return false
+}
+
+// editsSuspects reports whether s changes a suspect application on the first host that another rollout's evidence bars.
+func (s status) editsSuspects(r state.Reader, other *evidence) bool {
+	row := other.firstBarred()
+	isSameHost := func(own *model.RolloutHostRow) bool { return own.HostID == row.HostID }
+	if row == nil || !slices.ContainsFunc(s.rows, isSameHost) {
+		return false
+	}
+
+	next, err := s.foresee(r, row.HostID)
+	if err != nil {
+		return false
+	}
+
+	edited := differingApplications(targetValues(r, s.OrgID, row.HostID), next.to)
+	return slices.ContainsFunc(other.failures, func(f failure) bool {
+		return slices.ContainsFunc(f.suspects, func(appID string) bool { return slices.Contains(edited, appID) })
+	})
+}
+
 // isRecovering reports whether a stopped rollout has yet to decide whether it continues after a retry.
 func (s status) isRecovering() bool { return s.Continues && s.Halt == model.RolloutStopped }
 
@@ -257,6 +297,10 @@ func (s status) followsAnother(r state.Reader) bool {
 		}
 
 		other := load(r, ro)
+		if other.isAboutToRelease(r) { // that changes what the held hosts would receive
+			return true
+		}
+
 		holders := other.holdingUp(r)
 		isHeld := func(hostID string) bool { return awaitsFollower(r, hostID, id) }
 		free := slices.DeleteFunc(slices.Clone(holders), func(row *model.RolloutHostRow) bool { return isHeld(row.HostID) })

@@ -35,9 +35,7 @@ func (w World) nextUnreleased(r state.Reader, s status) step {
 		return next
 	}
 
-	isReachable := func(row *model.RolloutHostRow) bool { return !s.isAbsent(r, row) }
-	hasWork := len(s.awaited(r))+len(s.recovering()) > 0 || slices.ContainsFunc(s.in(model.RolloutPending), isReachable)
-	if ro.Halt != "" || hasWork {
+	if ro.Halt != "" || s.hasTurnsBeforeRelease(r) {
 		return step{}
 	}
 
@@ -45,7 +43,23 @@ func (w World) nextUnreleased(r state.Reader, s status) step {
 		return s.stop(model.StopUntried, reason)
 	}
 
-	return step{rollout: &ro, finish: s.finish}
+	finish := func(found []string) func(*state.Tx, *model.RolloutRow) error { return s.finish(r, found) }
+	return step{rollout: &ro, finish: finish}
+}
+
+// hasTurnsBeforeRelease reports whether the release has to wait for some of the rollout's hosts.
+func (s status) hasTurnsBeforeRelease(r state.Reader) bool {
+	isReachable := func(row *model.RolloutHostRow) bool { return !s.isAbsent(r, row) }
+	return len(s.awaited(r))+len(s.recovering()) > 0 || slices.ContainsFunc(s.in(model.RolloutPending), isReachable)
+}
+
+// isAboutToRelease reports whether a rollout's revisions are released without another turn, although hosts are waiting.
+func (s status) isAboutToRelease(r state.Reader) bool {
+	if !s.Unreleased || s.Halt != "" || len(s.Windows) > 0 || s.hasTurnsBeforeRelease(r) {
+		return false
+	}
+
+	return s.has(model.RolloutSucceeded) || s.correctsHolder(r)
 }
 
 // ownerReason explains why a rollout's owner may no longer release its revisions, or returns "". An owner who could
@@ -79,7 +93,7 @@ func (w World) ownerReason(r state.Reader, s status) string {
 }
 
 // finish is step.finish for a rollout that has no host left that it could start.
-func (s status) finish(found []string) func(*state.Tx, *model.RolloutRow) error {
+func (s status) finish(r state.Reader, found []string) func(*state.Tx, *model.RolloutRow) error {
 	// Somebody must have tried the revisions, unless they change no host at all.
 	isUntried := s.has(model.RolloutPending) || s.has(model.RolloutRunning)
 	switch {
@@ -91,7 +105,7 @@ func (s status) finish(found []string) func(*state.Tx, *model.RolloutRow) error 
 		return delivery.Release
 	case (s.has(model.RolloutFailed) || s.has(model.RolloutCanceled) || s.hasUnacceptedLoss()) && !isUntried:
 		return stopWithoutSuccess
-	case isUntried:
+	case isUntried && !s.correctsHolder(r):
 		return nil
 	}
 
