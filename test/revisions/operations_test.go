@@ -760,19 +760,11 @@ func (o *oracle) finish() {
 		o.observe()
 		o.finishTrack(promote(prod))
 		if rows := o.changesTo(o.latest()); len(rows) > 0 {
-			o.violated(9, "Prod still lacks %v", rows)
+			o.violated(9, "Prod still lacks %v%s", rows, o.describeOpenRollouts())
 		}
 	}
 
-	unfinished := ""
-	for _, open := range list[model.Rollout](o.cluster, org+"/rollouts/?state=open") {
-		unfinished += fmt.Sprintf("\nrollout %q is still %s: %s", open.Description, open.State, open.Reason)
-		for _, host := range o.rolloutHosts(open.ID) {
-			unfinished += fmt.Sprintf("\n  %s is %s: %s", host.Host, host.State, host.Reason)
-		}
-	}
-
-	if unfinished != "" {
+	if unfinished := o.describeOpenRollouts(); unfinished != "" {
 		o.violated(9, "%s", unfinished)
 	}
 
@@ -787,6 +779,18 @@ func (o *oracle) finish() {
 		o.checkHandlers(m)
 		o.checkFreshness(m)
 	}
+}
+
+// describeOpenRollouts returns a line for each open rollout and for each of its hosts.
+func (o *oracle) describeOpenRollouts() (text string) {
+	for _, open := range list[model.Rollout](o.cluster, org+"/rollouts/?state=open") {
+		text += fmt.Sprintf("\nrollout %s (%s) is still %s: %s", open.ID, open.Description, open.State, open.Reason)
+		for _, host := range o.rolloutHosts(open.ID) {
+			text += fmt.Sprintf("\n  %s is %s: %s", host.Host, host.State, host.Reason)
+		}
+	}
+
+	return text
 }
 
 // finishTrack finishes the rollouts. It sends one request for repairs if a rollout stays stopped, or if an obstacle may

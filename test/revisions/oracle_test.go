@@ -650,8 +650,9 @@ func (o *oracle) release(t *trackedRollout) {
 	last := t.revisions[len(t.revisions)-1]
 	hasWaves := t.waves != waves{} || t.isPaused
 	hasSuccess := slices.Contains(slices.Collect(maps.Values(t.hosts)), model.RolloutSucceeded)
+	hasFailure := slices.Contains(slices.Collect(maps.Values(t.hosts)), model.RolloutFailed)
 	for _, m := range o.machines {
-		mayCatchUp := o.isOutOfReach(t, m) && (hasSuccess || t.isJoined || o.hasSparedHolder())
+		mayCatchUp := o.isOutOfReach(t, m) && (hasSuccess || t.isJoined || (!hasFailure && o.hasSparedHolder()))
 		switch {
 		case mayCatchUp || last.turns[m.name] || !o.changesHost(t, m):
 		case t.isGated && o.isClosedFor(m):
@@ -681,7 +682,9 @@ func (o *oracle) release(t *trackedRollout) {
 // Docs: "and can't try the correction, it is released without a successful host."
 func (o *oracle) hasSparedHolder() bool {
 	return slices.ContainsFunc(o.rollouts, func(t *trackedRollout) bool {
-		return len(t.holds) > 0 && !t.isPaused && len(t.failed) > 0 && o.rollout(t.id).Counts.Failed == 0
+		status := o.rollout(t.id)
+		isStopped := status.Released && o.storedRollout(t.id).Halt == model.RolloutStopped
+		return isStopped && status.Counts.Pending > 0 && status.Counts.Failed == 0
 	})
 }
 

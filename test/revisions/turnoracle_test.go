@@ -33,14 +33,20 @@ const membersKey = "members"
 // inputs has the inputs that a machine may have. Those that it certainly has are true.
 type inputs map[input]bool
 
-// inputsOf returns the inputs of a machine's applications with some files. Every application has a handler for the
-// setting v, even if its file doesn't show it. No file shows whether v is a reference, which is a value of its own.
-// Both therefore come from the views that the machine may have.
+// hiddenSetting returns the key of the setting for which an application has a handler although its file doesn't show
+// it, or "".
+func hiddenSetting(app string) string { return map[string]string{"motd": "v", "lb": "w"}[app] }
+
+// inputsOf returns the inputs of a machine's applications with some files. No file shows a hiddenSetting, or whether v
+// is a reference, which is a value of its own. Both therefore come from the views that the machine may have.
 func inputsOf(m *machine, files map[string]string, views ...desired) inputs {
-	var possibleV, declaredV []string
+	var declaredV []string
+	possible := map[string][]string{} // by key
 	for _, view := range views {
-		possibleV = model.Union(possibleV, []string{view.setting(m, "v")})
 		declaredV = model.Union(declaredV, []string{view.declaredSetting(m, "v")})
+		for _, key := range []string{"v", "w"} {
+			possible[key] = model.Union(possible[key], []string{view.setting(m, key)})
+		}
 	}
 
 	all := inputs{}
@@ -60,14 +66,15 @@ func inputsOf(m *machine, files map[string]string, views ...desired) inputs {
 			all[input{app, "v", referenceToW}] = len(declaredV) == 1
 		}
 
-		if slices.Contains(placeholders, "${v}") {
+		key := hiddenSetting(app)
+		if key == "" {
 			all[input{app, allKeys, files[app]}] = true
 			continue
 		}
 
-		for _, value := range possibleV {
-			all[input{app, "v", value}] = len(possibleV) == 1
-			all[input{app, allKeys, files[app] + " " + value}] = len(possibleV) == 1
+		for _, value := range possible[key] {
+			all[input{app, key, value}] = len(possible[key]) == 1
+			all[input{app, allKeys, files[app] + " " + value}] = len(possible[key]) == 1
 		}
 	}
 

@@ -161,6 +161,10 @@ func (s status) mayCorrect(r state.Reader, stopped *model.RolloutRow, row *model
 // values. The failed hosts have been spared, so none of them can try s. The two would wait for each other unless s is
 // released untried. One of the held hosts then goes alone.
 func (s status) correctsHolder(r state.Reader) bool {
+	if s.has(model.RolloutFailed) { // it may be no better
+		return false
+	}
+
 	seen := map[string]bool{}
 	for _, row := range s.in(model.RolloutPending) {
 		for _, holder := range s.stoppedHoldersOf(r, row.HostID) {

@@ -43,6 +43,29 @@ func (b *batch) isSafeFor(row *model.RolloutHostRow) bool {
 	return result == vouched || (result == unproven && len(b.taken) == 0)
 }
 
+// stopForSharedChange returns the step that stops a rollout which keeps another one from starting a barred host, or the
+// zero step. Both would otherwise seem to be running, and nobody could resume either.
+func (s status) stopForSharedChange(r state.Reader) step {
+	if s.Unreleased || s.Halt != "" || len(s.recovering()) > 0 {
+		return step{}
+	}
+
+	evidence := s.evidence(r)
+	if !evidence.hasDoubts() {
+		return step{}
+	}
+
+	isOthers := func(c *model.Change) bool { return isUnsent(c) && delivery.IsHeldByOther(r, c, s.RolloutRow) }
+	for _, row := range s.in(model.RolloutPending) {
+		isShared := slices.ContainsFunc(agents.ChangesOf(r, row), isOthers)
+		if isShared && !s.isAbsent(r, row) && evidence.verdictOn(row) == barred {
+			return s.stop(model.StopUntried, evidence.hostBarReason(row))
+		}
+	}
+
+	return step{}
+}
+
 // of returns the batches of other rollouts in which a host's turn would take a place.
 func (o otherBatches) of(row *model.RolloutHostRow) (batches []*batch) {
 	if !delivery.KeepsOtherBatches(o.ro) {

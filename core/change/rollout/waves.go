@@ -337,7 +337,11 @@ func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
 		rows = rows[:1]
 	}
 
-	if len(rows) == 0 || s.hasBusySibling(r, rows) {
+	if len(rows) == 0 {
+		return s.stopForSharedChange(r)
+	}
+
+	if s.hasBusySibling(r, rows) {
 		return step{}
 	}
 
