@@ -410,11 +410,13 @@ func (o *oracle) checkLateBatch(t *trackedRollout, counts model.RolloutCounts) {
 	}
 }
 
-// recordFailures remembers the files of the machines that have just failed a rollout.
+// recordFailures remembers the files of the machines that have just failed a rollout. It omits the files that have
+// drifted, because the generator doesn't really change their content.
 func (o *oracle) recordFailures(t *trackedRollout) {
 	for _, h := range o.rolloutHosts(t.id) {
 		if m := o.machine(h.Host); h.State == model.RolloutFailed && t.failed[m] == nil {
 			t.failed[m] = maps.Clone(m.files)
+			maps.DeleteFunc(t.failed[m], func(path, _ string) bool { return m.drifted[path] })
 		}
 	}
 }
@@ -426,6 +428,12 @@ func (t *trackedRollout) areFailuresCorrected() bool {
 	for m, files := range t.failed {
 		if len(m.failed) > 0 || maps.Equal(m.files, files) {
 			return false
+		}
+
+		for path, isDrifted := range m.drifted {
+			if _, wasIntact := files[path]; isDrifted && !wasIntact {
+				return false
+			}
 		}
 	}
 

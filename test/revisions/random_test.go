@@ -111,6 +111,7 @@ func TestRareSequencesKeepTheInvariants(t *testing.T) {
 		"a correction meets a removal that waits for a return":      15715017032601805535,
 		"a new reader would get a list that has failed":             1254383051968440528,
 		"a barred host's change belongs to another rollout":         1557304824805483025,
+		"a release stops for drift, and continues after its repair": 51640764011534676,
 	} {
 		if result := s.play(t, generate(seed, sequenceLength(seed)), map[string]int{}); result.failure != "" {
 			t.Errorf("%s: %s\n%s", name, result.failure, strings.Join(result.log, "\n"))
