@@ -405,6 +405,7 @@ func (c *Change) endRelease(ctx context.Context, k key, step int, status wire.St
 		// The resource is still in use, or a later step may have created the directory again. Keep an undeclared record, so
 		// that it is still known to be the agent's.
 		r.Undeclared = true
+		r.LeftBehind = r.LeftBehind || c.inUse[k]
 		r.Stated = nil
 		r.Memberships = memberships{}
 		r.Attributes = nil

@@ -82,6 +82,8 @@ type History struct {
 	// Added says that the resource did not exist when its first change started. If Exists is set too, an earlier step of
 	// that change created it, for example by installing a package.
 	Added bool `json:"added,omitempty"`
+	// LeftBehind says that a release has once kept the resource, because it was still in use.
+	LeftBehind bool `json:"leftBehind,omitempty"`
 	// Packages lists the packages whose installation made the resource. If one transaction has installed several, any of
 	// them may have.
 	Packages []string `json:"packages,omitempty"`

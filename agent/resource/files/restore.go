@@ -170,7 +170,7 @@ func (c *Type) planRelease(ctx context.Context, id string, release resource.Rele
 	}
 
 	// Attributes that cannot be parsed are treated as not having keepContent.
-	if applied, content, _ := parse(id, r.Applied); applied.KeepContent && !r.Purge {
+	if applied, content, _ := parse(id, r.Applied); (applied.KeepContent || r.mayHoldData()) && !r.Purge {
 		return r.planKeepContent(ctx, applied.Digest, content)
 	}
 
@@ -180,6 +180,12 @@ func (c *Type) planRelease(ctx context.Context, id string, release resource.Rele
 	}
 
 	return r.plan(ctx)
+}
+
+// mayHoldData reports whether the content of a file may belong to the machine, although no applied attributes say so.
+// They are gone after a rollback, and after an earlier release that has failed or has left the file behind.
+func (r *restoration) mayHoldData() bool {
+	return r.Applied == nil && !r.Undo && (r.LeftBehind || r.Declares("keepContent"))
 }
 
 // plan plans the release of a file whose content the agent has managed. A file that belongs to no package is deleted if
