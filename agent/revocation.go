@@ -88,12 +88,30 @@ func (ex *execution) keptSteps(failed ...int) (kept []int) {
 		s := ex.steps[r.Step]
 		mayBeNeeded := hasFailed[s.Origin.Application] || (s.Verb == wire.VerbRelease && removesService[s.Origin.Application])
 		isAccess := (s.isKeyOrRule() && !ex.mayMoveKeys(s)) || (s.isAccount() && !mayBeNeeded)
-		if isAccess && r.Status == wire.StatusOK && !s.isRisky() && !s.awaitsSuccessor() {
+		if isAccess && r.Status == wire.StatusOK && !s.isRisky() && !ex.mayLoseSuccessor(s) {
 			kept = append(kept, r.Step)
 		}
 	}
 
 	return kept
+}
+
+// mayLoseSuccessor reports whether a step has released a resource to make room for one that has failed, or that a
+// rollback may take away. Keeping the release could then lock people out.
+func (ex *execution) mayLoseSuccessor(release step) bool {
+	if !release.awaitsSuccessor() {
+		return false
+	}
+
+	if release.Type != sshKeysType && release.Type != sudoersType {
+		return true
+	}
+
+	return slices.ContainsFunc(ex.steps[release.num+1:], func(s step) bool {
+		hasSucceeded := s.num < len(ex.results) && ex.results[s.num].Status == wire.StatusOK
+		isSuccessor := s.Type+"/"+s.Resource == release.Successor
+		return s.Verb == wire.VerbApply && ((isSuccessor && !hasSucceeded) || (s.isKeyOrRule() && s.isRisky()))
+	})
 }
 
 // tryEarlierAccess reverts the steps that a rollback has kept, if the machine doesn't work with them. If that repairs

@@ -62,7 +62,9 @@ func TestRollbackDoesNoHarmOfItsOwn(t *testing.T) {
 func TestRollbackKeepsDataAndRevocations(t *testing.T) {
 	runStories(t, map[string]func(*rig){
 		"CheckFailsWithoutARestart": undoesFileThatFailsACheck,
+		"DataOutlivesAFailedReturn": keepsDataAfterUndoneInstallation,
 		"RemovalIsUndone":           undoesRemovalWithoutRepeatingIt,
+		"ReplacedAccessStaysGone":   keepsReplacedKeysAndRules,
 		"RevocationAloneStays":      keepsRevocationThatFailsACheck,
 		"UselessAccessStaysRevoked": revokesAccessThatRepairsNothing,
 	})
@@ -80,6 +82,43 @@ func undoesFileThatFailsACheck(r *rig) {
 	}
 
 	r.muster(r.assign(clock, fmt.Sprintf(pages, "very good"))...)
+}
+
+func keepsDataAfterUndoneInstallation(r *rig) {
+	const (
+		api   = "api: {files: [{path: /etc/api.conf, content: %s}], services: [api]}"
+		store = "store: {files: [{path: /srv/store/state, content: empty, keepContent: true}]}"
+		// This file receives its data during the change that is rolled back.
+		cache = "cache: {files: [{path: /srv/cache/state, content: empty, keepContent: true}]}"
+	)
+	r.writeService("api", `ExecStartPre=-/bin/sh -c "echo early >/srv/cache/state"`,
+		"ExecStartPre=/bin/grep -v typo /etc/api.conf", sleepForever)
+	r.muster(r.assign(store, fmt.Sprintf(api, "one"))...)
+	r.sh("echo precious >/srv/store/state")
+	r.muster(r.assign(fmt.Sprintf(api, "one"))...)
+
+	r.failsOnHost(r.assign(store, cache, fmt.Sprintf(api, "typo")), "undone in part")
+	r.muster(r.assign(fmt.Sprintf(api, "one"))...)
+	r.expect("cat /srv/store/state /srv/cache/state", "precious\nearly")
+}
+
+// The old key and the old rule are released early, because their successors share a file with them.
+func keepsReplacedKeysAndRules(r *rig) {
+	const (
+		oldKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl"
+		newKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAfuCHKVTjquxvt6CM6tdG4SLp1Btn/nOeHHE5UOzRdf"
+		api    = `api: {users: [kim, %s], sshkeys: [%s], sudoers: [{name: %[3]s, content: "kim ALL=(root) /bin/%[3]s"}],
+			files: [{path: /etc/api.conf, content: %s}], services: [api]}`
+		oldKeys = "{name: laptop, user: kim, keys: [" + oldKey + "]}, {name: desk, user: tom, keys: [" + oldKey + "]}"
+		newKeys = "{name: phone, user: kim, keys: [" + newKey + "]}"
+	)
+	r.writeService("api", "ExecStartPre=/bin/grep -v typo /etc/api.conf", sleepForever)
+	r.muster(r.assign(fmt.Sprintf(api, "tom", oldKeys, "cat", "one"))...)
+
+	r.failsOnHost(r.assign(fmt.Sprintf(api, "{name: tom, ensure: absent}", newKeys, "date", "typo")), "run again")
+	r.expect("cat /home/kim/.ssh/authorized_keys /home/tom/.ssh/authorized_keys 2>/dev/null | grep -o 'ssh-ed25519 [^ ]*'",
+		newKey)
+	r.expect("grep -h ^kim /etc/sudoers.d/* | grep -o '/bin/[a-z]*'", "/bin/date")
 }
 
 func keepsRevocationThatFailsACheck(r *rig) {

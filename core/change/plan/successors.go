@@ -205,6 +205,12 @@ func (a applyIndex) blockedOnDisk(release *model.Task, files map[string][]string
 	}
 
 	sharing := a.shares[shareOf(release)].with(a.inFilesOf[release.Type])
+
+	// A later failure of anything else must not give revoked access back.
+	if release.Type == "sshkeys" || release.Type == "sudoers" {
+		return sharing
+	}
+
 	name := pathOf(release)
 	if name == "" {
 		return sharing.until(a.all)
