@@ -213,12 +213,13 @@ func (m *Monitor) LoggedErrors(ctx context.Context, services Services) map[strin
 	units, _ := m.manager.Units(ctx, slices.Sorted(maps.Keys(services))) // Wait returns the error
 	for _, u := range units {
 		// A container, which has its own Log, sends all of its standard error with the priority of an error.
-		if services[u.Name].Log != nil || u.Started == 0 {
+		if services[u.Name].Log != nil || u.Invocation == "" {
 			continue
 		}
 
-		period := min(u.Uptime, u.elapsedSince(m.load().Before[u.Name]))
-		if lines := m.manager.Errors(ctx, u.Name, now.Add(-period)); len(lines) > 0 {
+		// The run's uptime is no bound, because systemd notes the start only after the program may have logged.
+		period := u.elapsedSince(m.load().Before[u.Name])
+		if lines := m.manager.Errors(ctx, u.Invocation, now.Add(-period)); len(lines) > 0 {
 			logged[u.Name] = lines
 		}
 	}

@@ -26,6 +26,8 @@ type Unit struct {
 	Started, Changed int64
 	// Uptime and Age are the times elapsed after those two events, or 0 if they are unknown.
 	Uptime, Age time.Duration
+	// Invocation is systemd's ID for the present run, or "".
+	Invocation string `json:"-"`
 
 	IsHealthy      bool // it has passed its check; only Monitor.Begin sets this
 	RefusesRestart bool
@@ -174,6 +176,7 @@ func unitOf(values map[string]string, now time.Duration) Unit {
 		Changed:        changed,
 		Uptime:         now - time.Duration(started)*time.Microsecond,
 		Age:            now - time.Duration(changed)*time.Microsecond,
+		Invocation:     values["InvocationID"],
 		RefusesRestart: values["RefuseManualStart"] == "yes" || values["RefuseManualStop"] == "yes",
 		result:         values["Result"],
 		exitStatus:     values["ExecMainStatus"],

@@ -34,8 +34,8 @@ type Manager interface {
 	Units(ctx context.Context, names []string) ([]Unit, error)
 	// Log returns the last lines that a unit has printed after a time.
 	Log(ctx context.Context, unit string, since time.Time) []string
-	// Errors returns the first lines that a unit has logged as errors after a time.
-	Errors(ctx context.Context, unit string, since time.Time) []string
+	// Errors returns the first lines that one run of a unit has logged as errors after a time.
+	Errors(ctx context.Context, invocation string, since time.Time) []string
 	// HasOnlyExited reports whether a unit is known to have exited after a time, although nobody has asked the manager
 	// to stop, restart or reload it.
 	HasOnlyExited(ctx context.Context, unit string, since time.Time) bool

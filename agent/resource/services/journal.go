@@ -54,10 +54,11 @@ func lastLines(ctx context.Context, machine System, unit string, since time.Time
 }
 
 // Errors implements health.Manager.
-func (c *Type) Errors(ctx context.Context, unit string, since time.Time) (lines []string) {
-	for _, entry := range slices.Backward(parseJournal(readJournal(ctx, c.sys, since, "--unit="+unit, "--priority=err"))) {
-		// systemd's own errors are about failures, which the unit's state shows if they last.
-		if entry.PID != "1" && len(lines) < shownLines {
+func (c *Type) Errors(ctx context.Context, invocation string, since time.Time) (lines []string) {
+	// This omits systemd's own errors. They are about failures, which the unit's state shows if they last.
+	logged := readJournal(ctx, c.sys, since, "_SYSTEMD_INVOCATION_ID="+invocation, "--priority=err")
+	for _, entry := range slices.Backward(parseJournal(logged)) {
+		if len(lines) < shownLines {
 			lines = append(lines, entry.text())
 		}
 	}
