@@ -358,11 +358,13 @@ func (j *judge) judgeDrift(h *host) {
 		case cmp.Or(modes[resource.ID()], enforcement.Drift) == model.DriftReportOnly:
 			j.noteException(h, what, string(model.DriftReportOnly))
 		case j.hasBroken(h, row):
-			j.addOutage(h, row, " (correct or revert the change to a role that it depends on)", "")
+			j.addOutage(h, row, dependencyAdvice, "")
 		case !j.answersFor(h, row.AppID):
 			j.noteException(h, what, j.exclusionReason(h))
 		case hasLimit && (!h.isVisible || row.Since.After(j.scope.DriftBefore)) && !j.followsDelivery(h, row):
 			j.noteException(h, what, "not part of this change")
+		case j.breakerOf(row) != "": // no repair helps
+			j.addOutage(h, row, dependencyAdvice, "")
 		case row.IsOutage():
 			j.addOutage(h, row, "", j.outageCommand(h, row, resource))
 		default:
@@ -380,6 +382,9 @@ func (j *judge) judgeDrift(h *host) {
 	}
 }
 
+// dependencyAdvice is the advice for a service that a change to another role has broken.
+const dependencyAdvice = " (correct or revert the change to a role that it depends on)"
+
 // addOutage records a service that doesn't work. It has either advice, or the command next that repairs it.
 func (j *judge) addOutage(h *host, row *model.DriftRow, advice, next string) {
 	if j.See.Secrets(resolve.HostSecrets(j.State, h.Row.ID)) {
@@ -395,13 +400,22 @@ func (j *judge) addOutage(h *host, row *model.DriftRow, advice, next string) {
 // hasBroken reports whether drift is a failing health check for which one of the scope's deliveries has failed. A
 // stopped service doesn't count, because it stays down after a revert if the scope doesn't repair its host.
 func (j *judge) hasBroken(h *host, row *model.DriftRow) bool {
-	observed, _ := resourcetype.ParseObject(row.Observed) // it is empty if it was too large
-	if !j.isDeployment() || observed[resourcetype.Unhealthy] == nil {
+	if !j.isDeployment() {
 		return false
 	}
 
-	key := rollout.BreakerOf(j.State, row)
+	key := j.breakerOf(row)
 	return key != "" && j.hasDelivered(h, key)
+}
+
+// breakerOf returns the key of the rollout of another role that has made a service fail its health check, or "".
+func (j *judge) breakerOf(row *model.DriftRow) string {
+	observed, _ := resourcetype.ParseObject(row.Observed) // it is empty if it was too large
+	if observed[resourcetype.Unhealthy] == nil {
+		return ""
+	}
+
+	return rollout.BreakerOf(j.State, row)
 }
 
 // outageCommand returns the command that repairs a service. Only a command that names a waived resource touches it.

@@ -120,6 +120,10 @@ func TestChangeThatBreaksADependentRoleFails(t *testing.T) {
 			s.ExpectSync("h00", model.InSync)
 			s.ExpectJSON(s.outcome(id), `{"state":"failed","message":"service shop on Default/h02 stopped working`)
 
+			overall, err := outcome.Get(outcome.Caller{Viewer: s.Viewer()}, model.OutcomeScope{Of: "organization"})
+			s.Must(err)
+			s.ExpectJSON(overall, "(correct or revert the change to a role that it depends on)")
+
 			stranger := s.Viewer()
 			stranger.Grants = access.Grants{}
 			s.ExpectJSON(stranger.Describe(s.Rollout(id)), `"reason":"a service on a host that you may not see stopped`)
