@@ -217,7 +217,7 @@ func (m *Monitor) LoggedErrors(ctx context.Context, services Services) map[strin
 			continue
 		}
 
-		// The run's uptime is no bound, because systemd notes the start only after the program may have logged.
+		// The uptime would be too short, because the program can log before systemd has noted its start.
 		period := u.elapsedSince(m.load().Before[u.Name])
 		if lines := m.manager.Errors(ctx, u.Invocation, now.Add(-period)); len(lines) > 0 {
 			logged[u.Name] = lines

@@ -116,8 +116,7 @@ func keepsReplacedKeysAndRules(r *rig) {
 	r.muster(r.assign(fmt.Sprintf(api, "tom", oldKeys, "cat", "one"))...)
 
 	r.failsOnHost(r.assign(fmt.Sprintf(api, "{name: tom, ensure: absent}", newKeys, "date", "typo")), "run again")
-	r.expect("cat /home/kim/.ssh/authorized_keys /home/tom/.ssh/authorized_keys 2>/dev/null | grep -o 'ssh-ed25519 [^ ]*'",
-		newKey)
+	r.expect("grep -sho 'ssh-ed25519 [^ ]*' /home/kim/.ssh/authorized_keys /home/tom/.ssh/authorized_keys || true", newKey)
 	r.expect("grep -h ^kim /etc/sudoers.d/* | grep -o '/bin/[a-z]*'", "/bin/date")
 }
 
