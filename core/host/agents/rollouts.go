@@ -312,10 +312,8 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 		}
 	}
 
-	if result == model.RolloutSucceeded && row.State == model.RolloutFailed {
-		if err := reopenForDependents(tx, row.Rollout); err != nil {
-			return err
-		}
+	if err := reopenForDependents(tx, row, result); err != nil {
+		return err
 	}
 
 	row.State = result
@@ -338,10 +336,14 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 	return state.Put(tx, row)
 }
 
-// reopenForDependents hands an ended rollout back to the leader if it has dependent roles. They have yet to run their
-// health checks after a host's late success.
-func reopenForDependents(tx *state.Tx, rolloutKey string) error {
-	ro, ok := state.Edit[model.RolloutRow](tx, rolloutKey)
+// reopenForDependents hands an ended rollout back to the leader if a failed host succeeds late. Its dependent roles
+// have yet to run their health checks.
+func reopenForDependents(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState) error {
+	if result != model.RolloutSucceeded || row.State != model.RolloutFailed {
+		return nil
+	}
+
+	ro, ok := state.Edit[model.RolloutRow](tx, row.Rollout)
 	if !ok || ro.Active || ro.Dependents == nil || ro.Outcome != "" {
 		return nil
 	}
