@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
+	hostfleet "github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -120,7 +121,8 @@ func TestChangeThatBreaksADependentRoleFails(t *testing.T) {
 			s.ExpectSync("h00", model.InSync)
 			s.ExpectJSON(s.outcome(id), `{"state":"failed","message":"service shop on Default/h02 stopped working`)
 
-			overall, err := outcome.Get(outcome.Caller{Viewer: s.Viewer()}, model.OutcomeScope{Of: "organization"})
+			caller := outcome.Caller{Viewer: s.Viewer(), Fleet: &hostfleet.Index{}, Access: hostfleet.FullAccess()}
+			overall, err := outcome.Get(caller, model.OutcomeScope{Of: "organization"})
 			s.Must(err)
 			s.ExpectJSON(overall, "(correct or revert the change to a role that it depends on)")
 
