@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
 )
 
@@ -44,14 +45,20 @@ func keepWriting(t *testing.T, c *clustertest.Cluster) (acked func() int64, stop
 
 	acked = func() int64 { return counts[0].Load() + counts[1].Load() + counts[2].Load() }
 	poll.Until(t, "writes", func() bool { return acked() > 30 })
-	return acked, sync.OnceFunc(func() {
-		close(end)
+
+	// The checks stay outside, because OnceFunc turns t.Fatal into a panic that ends all other tests.
+	endWrites := sync.OnceFunc(func() { close(end) })
+	return acked, func() {
+		endWrites()
 		wg.Wait()
 		for node := range 3 {
-			v, err := c.Node(node).View(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
+			// A node rightly refuses reads until its last delayed write has ended.
+			var v *state.View
+			poll.Until(t, fmt.Sprint("a read on node ", node), func() bool {
+				var err error
+				v, err = c.Node(node).View(t.Context())
+				return err == nil
+			})
 
 			for i := range counts {
 				for k := range int(counts[i].Load()) {
@@ -61,7 +68,7 @@ func keepWriting(t *testing.T, c *clustertest.Cluster) (acked func() int64, stop
 				}
 			}
 		}
-	})
+	}
 }
 
 func TestLeaderHandsOverWhenDiskIsNearlyFull(t *testing.T) {
