@@ -187,7 +187,15 @@ func TestStoppedReleaseStaysStoppedUnlessItIsCorrectedForAllHosts(t *testing.T) 
 
 func TestCorrectionThatTheSparedHostCannotTryGoesToOneHeldHost(t *testing.T) {
 	s := newShop(t)
-	id := s.stopAfterRelease()
+	for _, m := range []*machine{s.p1, s.p2, s.p3} {
+		s.setOffline(m, true)
+	}
+
+	id := s.do(site(set(prod, "v", bad), set(staging, "v", "s2")).with("batch=2"))
+	for _, m := range []*machine{s.p1, s.p2, s.p3} { // p1 stops the rollout before the others return
+		s.reconnect(m)
+	}
+
 	s.do(set(s.p1.path(), "v", "v1"))
 	s.expectState(id, model.RolloutStopped)
 
@@ -198,7 +206,24 @@ func TestCorrectionThatTheSparedHostCannotTryGoesToOneHeldHost(t *testing.T) {
 	}
 
 	s.do(control(unrelated, "cancel"))
-	correction := s.do(apply(set(prod, "v", "v2")).with("batch=1"))
+	correction := s.start(apply(set(prod, "v", "v2")).with("batch=2"))
+
+	// Both held hosts would fit into one wave. Neither finishes its order here.
+	for range 8 {
+		s.lead()
+		s.work(s.p1)
+		s.work(s.s1)
+		s.dispatch(s.p2)
+		s.dispatch(s.p3)
+	}
+
+	second, _ := s.openOrder(s.p2)
+	third, _ := s.openOrder(s.p3)
+	if (second == "") == (third == "") {
+		t.Errorf("p2 and p3 have the orders %q and %q, want exactly one: %+v", second, third, s.rollout(id))
+	}
+
+	s.settle()
 	s.expectState(correction, model.RolloutSucceeded)
 	s.expectState(id, model.RolloutSucceeded)
 	s.expectFile("web", "T1 v2 w1", s.p2, s.p3)
