@@ -18,7 +18,8 @@ import (
 //
 // The sender can't see progress by itself, because its writes return as soon as the kernel has buffered them, which can
 // be megabytes ahead of the receiver. So the receiver reports it. Everything that the receiver sends is framed by a
-// two-byte length, and an empty frame means that more of the request has arrived.
+// two-byte length, and an empty frame means that more of the request has arrived. A request that arrives within
+// progressInterval gets no report.
 const (
 	progressInterval = time.Second // between two reports of progress
 	// requestTimeout is how long a receiver waits for the rest of a request. Raft reads a snapshot in its main goroutine,
@@ -42,7 +43,7 @@ type senderConn struct {
 	lastFrame atomic.Int64 // since opened
 }
 
-// newSenderConn wraps conn. It calls receiving whenever the peer reports more progress with the same request.
+// newSenderConn wraps conn. It calls receiving whenever the peer reports progress with a request.
 func newSenderConn(
 	conn net.Conn, hangUp func() error, allowedSilence func() time.Duration, receiving func(),
 ) *senderConn {
@@ -51,16 +52,11 @@ func newSenderConn(
 
 	// Reports of progress arrive while raft is still writing, so they need their own reader.
 	go func() {
-		wasReport := false
 		err := readFrames(conn, c.incoming, func(isReport bool) {
 			c.lastFrame.Store(int64(time.Since(c.opened)))
-
-			// A single report also precedes the response to a short request on a connection that was idle.
-			if isReport && wasReport {
+			if isReport {
 				receiving()
 			}
-
-			wasReport = isReport
 		})
 		_ = c.incoming.CloseWithError(err)
 	}()
@@ -158,8 +154,8 @@ func (c *senderConn) Close() error {
 // methods are never called concurrently.
 type receiverConn struct {
 	net.Conn
-	inRequest bool      // something was read after the last response
-	lastFrame time.Time // when one was last sent
+	inRequest  bool      // something was read after the last response
+	nextReport time.Time // when progress with that request is to be reported
 }
 
 func (c *receiverConn) Read(p []byte) (int, error) {
@@ -178,8 +174,12 @@ func (c *receiverConn) Read(p []byte) (int, error) {
 		return n, err
 	}
 
-	c.inRequest = true
-	if time.Since(c.lastFrame) >= progressInterval {
+	switch now := time.Now(); {
+	case !c.inRequest:
+		c.inRequest = true
+		c.nextReport = now.Add(progressInterval)
+	case !now.Before(c.nextReport):
+		c.nextReport = now.Add(progressInterval)
 		err = c.writeFrame(nil)
 	}
 
@@ -201,7 +201,6 @@ func (c *receiverConn) Write(p []byte) (int, error) {
 }
 
 func (c *receiverConn) writeFrame(content []byte) error {
-	c.lastFrame = time.Now()
 	frame := binary.BigEndian.AppendUint16(make([]byte, 0, 2+len(content)), uint16(len(content)))
 	_, err := c.Conn.Write(append(frame, content...))
 	return err

@@ -21,6 +21,7 @@ type slowLink struct {
 	breakAfter     int // bytes after which the first connection silently delivers nothing; 0: never
 
 	delivered atomic.Int64
+	reports   atomic.Int64 // of progress, which the sender has noticed
 	accepted  chan net.Conn
 	closed    chan struct{}
 }
@@ -70,7 +71,7 @@ func (l *slowLink) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) {
 
 	go func() { _, _ = io.Copy(near, far) }()
 	l.accepted <- receiver
-	return newSenderConn(sender, sender.Close, func() time.Duration { return 0 }, func() {}), nil
+	return newSenderConn(sender, sender.Close, func() time.Duration { return 0 }, func() { l.reports.Add(1) }), nil
 }
 
 // connect returns a transport whose peer is behind the link, and the requests for entries that the peer has received.
@@ -158,6 +159,32 @@ func TestEntriesArriveOnceOverSlowLinks(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A leader that hears of no progress gives up after a few seconds, so the first report must not be late.
+func TestOnlySlowRequestsCountAsBeingReceived(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		link := &slowLink{bytesPerSecond: 160 << 10}
+		tr, _ := link.connect(t)
+		for _, c := range []struct {
+			size    int
+			reports int64
+		}{{100, 0}, {80 << 10, 0}, {240 << 10, 1}, {560 << 10, 3}} {
+			link.reports.Store(0)
+			var response raft.AppendEntriesResponse
+			err := tr.appendInParts("b", "b:1", appendRequest(1, c.size), &response)
+			if got := link.reports.Load(); err != nil || got != c.reports {
+				t.Errorf("%d bytes caused %d reports, want %d: %v", c.size, got, c.reports, err)
+			}
+		}
+
+		<-time.After(time.Minute)
+		link.reports.Store(0)
+		err := tr.appendInParts("b", "b:1", appendRequest(1, 100), &raft.AppendEntriesResponse{})
+		if got := link.reports.Load(); err != nil || got != 0 {
+			t.Errorf("a short request on an idle connection caused %d reports: %v", got, err)
+		}
+	})
 }
 
 func TestSnapshotArrivesOverSlowLink(t *testing.T) {
