@@ -143,16 +143,14 @@ func TestLeaderStaysWhenEveryLinkIsSlow(t *testing.T) {
 
 func TestLeaderStaysWhileOneEntryCrossesSlowLinks(t *testing.T) {
 	t.Parallel()
-	c, links := newClusterWithUplinks(t, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
-		cfg.Timing.Progress = 3 * time.Second
-	}))
-
+	c, links := newClusterWithUplinks(t)
 	leader := c.Leader()
 	term := leader.Store().Term()
 	for i := range links {
-		links[i].bytesPerSecond.Store(megabit * 2 / 3)
+		links[i].bytesPerSecond.Store(megabit / 3)
 	}
 
+	// The two copies take 12 seconds, which is twice the default of Timing.Progress.
 	must(t, upload(t.Context(), leader, "large", 240<<10))
 	if c.Leader().Store().Term() != term {
 		t.Error("an entry that was still arriving caused an election")
