@@ -13,7 +13,6 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const leftAlone = "left alone on "
@@ -358,13 +357,13 @@ func (j *judge) judgeDrift(h *host) {
 		case cmp.Or(modes[resource.ID()], enforcement.Drift) == model.DriftReportOnly:
 			j.noteException(h, what, string(model.DriftReportOnly))
 		case j.hasBroken(h, row):
-			j.addOutage(h, row, dependencyAdvice, "")
+			j.addOutage(h, row, rollout.DependencyAdvice, "")
 		case !j.answersFor(h, row.AppID):
 			j.noteException(h, what, j.exclusionReason(h))
 		case hasLimit && (!h.isVisible || row.Since.After(j.scope.DriftBefore)) && !j.followsDelivery(h, row):
 			j.noteException(h, what, "not part of this change")
-		case j.breakerOf(row) != "": // no repair helps
-			j.addOutage(h, row, dependencyAdvice, "")
+		case rollout.BreakerOf(j.State, row) != "": // no repair helps
+			j.addOutage(h, row, rollout.DependencyAdvice, "")
 		case row.IsOutage():
 			j.addOutage(h, row, "", j.outageCommand(h, row, resource))
 		default:
@@ -382,9 +381,6 @@ func (j *judge) judgeDrift(h *host) {
 	}
 }
 
-// dependencyAdvice is the advice for a service that a change to another role has broken.
-const dependencyAdvice = " (correct or revert the change to a role that it depends on)"
-
 // addOutage records a service that doesn't work. It has either advice, or the command next that repairs it.
 func (j *judge) addOutage(h *host, row *model.DriftRow, advice, next string) {
 	if j.See.Secrets(resolve.HostSecrets(j.State, h.Row.ID)) {
@@ -397,25 +393,14 @@ func (j *judge) addOutage(h *host, row *model.DriftRow, advice, next string) {
 	j.addRepair(h, c, strings.TrimPrefix(row.Message, subject+": "))
 }
 
-// hasBroken reports whether drift is a failing health check for which one of the scope's deliveries has failed. A
-// stopped service doesn't count, because it stays down after a revert if the scope doesn't repair its host.
+// hasBroken reports whether drift is a failing health check for which one of the scope's deliveries has failed.
 func (j *judge) hasBroken(h *host, row *model.DriftRow) bool {
 	if !j.isDeployment() {
 		return false
 	}
 
-	key := j.breakerOf(row)
+	key := rollout.BreakerOf(j.State, row)
 	return key != "" && j.hasDelivered(h, key)
-}
-
-// breakerOf returns the key of the rollout of another role that has made a service fail its health check, or "".
-func (j *judge) breakerOf(row *model.DriftRow) string {
-	observed, _ := resourcetype.ParseObject(row.Observed) // it is empty if it was too large
-	if observed[resourcetype.Unhealthy] == nil {
-		return ""
-	}
-
-	return rollout.BreakerOf(j.State, row)
 }
 
 // outageCommand returns the command that repairs a service. Only a command that names a waived resource touches it.

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Limits of the health checks of dependent roles.
@@ -229,8 +230,17 @@ func (v Viewer) UncheckedReason(ro *model.RolloutRow) string {
 // maxBreakerSearch is how many rollouts BreakerOf searches.
 const maxBreakerSearch = 100
 
-// BreakerOf returns the key of the recent rollout that has failed because of an outage of a dependent role, or "".
+// DependencyAdvice follows the message of an outage that has a breaker; see BreakerOf.
+const DependencyAdvice = " (correct or revert the change to a role that it depends on)"
+
+// BreakerOf returns the key of the recent rollout that has failed because a service of a dependent role fails its
+// health check, or "". A stopped service has no breaker, because it would stay down after a revert, and needs a repair.
 func BreakerOf(r state.Reader, outage *model.DriftRow) string {
+	observed, _ := resourcetype.ParseObject(outage.Observed) // it is empty if it was too large
+	if observed[resourcetype.Unhealthy] == nil {
+		return ""
+	}
+
 	isSame := func(b model.BrokenService) bool { return b.Drift == outage.Key() && b.Since.Equal(outage.Since) }
 	searched := 0
 	for ro := range newest(r, outage.OrgID, "") {

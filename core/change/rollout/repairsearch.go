@@ -377,8 +377,8 @@ func (p *Repairs) driftWork(host *model.HostRow, apps []string, all []*model.Dri
 			p.waived = append(p.waived, waivedDrift{host, drift})
 		case reason != "":
 			p.leave(host, drift.Message+" ("+reason+")")
-		case isPromoted && drift.IsOutage() && BreakerOf(p.State, drift) != "":
-			p.leave(host, drift.Message+" (correct or revert the change to a role that it depends on)")
+		case isPromoted && BreakerOf(p.State, drift) != "":
+			p.leave(host, drift.Message+DependencyAdvice)
 		case isPromoted:
 			p.leave(host, drift.Message+" (muster promote restores it)")
 		case hasUnsent:
