@@ -396,20 +396,34 @@ func TestApplyRepairsADismissedFailure(t *testing.T) {
 	s.expectEvents(s.p1, "write /etc/web T1 v2 w1", "run reload-web")
 }
 
-func TestFixAfterARollbackDeliversTheWholeRelease(t *testing.T) {
-	s := newShop(t)
-	s.p1.crashed = func(m *machine) string { // each version of web needs its version of motd
-		if m.files[fileOf("web")][1] != m.files[fileOf("motd")][1] {
-			return "web"
-		}
-
-		return ""
+// crashesWithoutMatchingMotd is a machine.crashed for which each version of web needs its version of motd.
+func crashesWithoutMatchingMotd(m *machine) string {
+	if m.files[fileOf("web")][1] != m.files[fileOf("motd")][1] {
+		return "web"
 	}
 
+	return ""
+}
+
+func TestFixAfterARollbackDeliversTheWholeRelease(t *testing.T) {
+	s := newShop(t)
+	s.p1.crashed = crashesWithoutMatchingMotd
 	s.do(apply(setTemplate("web", "T2"), setTemplate("motd", "M9")))
 	s.forget()
 	s.expectFinishedBy(apply(setTemplate("motd", "M2")))
 	s.expectNever("roll back", s.p1)
+}
+
+func TestFixThatIsQueuedBeforeARollbackDeliversTheWholeRelease(t *testing.T) {
+	s := newShop(t)
+	s.p1.crashed = crashesWithoutMatchingMotd
+	s.start(site(setTemplate("web", "T2"), setTemplate("motd", "M9")))
+	s.lead()
+	s.dispatch(s.p1)
+	s.do(setTemplate("motd", "M2"))
+	s.expectFile("web", "T2", s.p1)
+	s.expectFile("motd", "M2", s.p1)
+	s.expectStatus(s.p1, model.InSync)
 }
 
 func TestInstallHandlerIsNotRepeatedForALaterFailure(t *testing.T) {

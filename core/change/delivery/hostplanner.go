@@ -40,8 +40,8 @@ func CatchUp(tx *state.Tx, hostID string) error {
 }
 
 // NextOrder is like agents.NextOrder, but first plans the host's next change again if it is outdated. It may have a
-// value that a deferred plan is about to replace, or disagree with what has become of a failed removal. It creates no
-// order for a change that has AwaitedReturns.
+// value that a deferred plan is about to replace, or disagree with what has become of failed work. It creates no order
+// for a change that has AwaitedReturns.
 func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) (*model.Order, bool, error) {
 	r := tx.Untracked()
 	first := nextToReplan(r, hostID)
@@ -53,7 +53,7 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		first = nextToReplan(r, hostID)
 	}
 
-	if first != nil && (plan.OverlooksFailedRemoval(r, first) || removesAwaited(r, first)) {
+	if first != nil && disagreesWithFailedWork(r, first) {
 		if err := replanUnsent(tx, first); err != nil {
 			return nil, false, err
 		}
@@ -69,6 +69,21 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 	}
 
 	return agents.NextOrder(tx, hostID, id, term, ttl)
+}
+
+// disagreesWithFailedWork reports whether an unsent change would be different if it were planned with what is now known
+// about its host's failures.
+func disagreesWithFailedWork(r state.Reader, change *model.Change) bool {
+	if plan.OverlooksFailedRemoval(r, change) || removesAwaited(r, change) {
+		return true
+	}
+
+	if !state.Any[model.Change](r, model.FailedChangesOf(change.HostID)) {
+		return false
+	}
+
+	host, _ := state.Get[model.HostRow](r, change.HostID) // its changes are deleted with it
+	return plan.OverlooksFailure(revision.ViewOf(r, host.ID), host, change, awaitedApplications(r, host))
 }
 
 // nextToReplan returns a host's first open change if that can still be planned again, or nil.

@@ -82,6 +82,25 @@ func (t *Transition) takesOver(change *model.Change, edited []part, work unfinis
 	return isWanted && DecisionReason(t.View, change) == ""
 }
 
+// OverlooksFailure reports whether an unsent change was queued behind one that has then failed, and would finish that
+// work if it were planned now. awaited is as in Transition.
+func OverlooksFailure(view revision.View, host *model.HostRow, change *model.Change, awaited []string) bool {
+	t := Transition{View: view, Host: host, Awaited: awaited}
+	var edited []part
+	for _, task := range lookup.WithTasks(view, change).Tasks {
+		if task.AppID != "" && indexOfPart(edited, task.AppID) < 0 {
+			edited = append(edited, part{appID: task.AppID})
+		}
+	}
+
+	return slices.ContainsFunc(FailedChanges(view, host.ID), func(failed *model.Change) bool {
+		isNews := !failed.Ended.Before(change.Created) && !slices.Contains(change.Retries, failed.ID)
+
+		// An edit that was written before a command with once failed is no decision to run that command again.
+		return isNews && DecisionReason(view, failed) == "" && t.takesOver(failed, edited, unfinishedWork{})
+	})
+}
+
 // suspectsOf returns the IDs of the applications that may have made a change fail. After a rollback, that is all of
 // them, because a mistake in one application can crash the service of another.
 func (t *Transition) suspectsOf(change *model.Change) []string {
