@@ -312,8 +312,9 @@ func (o *oracle) join(t, old *trackedRollout) {
 	old.isOver = true
 	t.isJoined = true
 	for _, host := range slices.Sorted(maps.Keys(old.hosts)) {
-		awaitsRetry := old.hosts[host] == model.RolloutPending && old.revisions[len(old.revisions)-1].turns[host]
-		if old.hosts[host] == model.RolloutFailed || awaitsRetry {
+		// A pending host may await a retry, or may have failed in a rollout that old has replaced in turn.
+		hasFailed := old.revisions[len(old.revisions)-1].turns[host] || slices.Contains(old.failedBefore, host)
+		if old.hosts[host] == model.RolloutFailed || (old.hosts[host] == model.RolloutPending && hasFailed) {
 			t.failedBefore = append(t.failedBefore, host)
 		}
 	}

@@ -113,6 +113,7 @@ func TestRareSequencesKeepTheInvariants(t *testing.T) {
 		"a barred host's change belongs to another rollout":         1557304824805483025,
 		"a release stops for drift, and continues after its repair": 51640764011534676,
 		"a correction is queued while its release is rolled back":   9698380874573682123,
+		"a failed host has no turn in the first of two corrections": 57687822876278148,
 	} {
 		if result := s.play(t, generate(seed, sequenceLength(seed)), map[string]int{}); result.failure != "" {
 			t.Errorf("%s: %s\n%s", name, result.failure, strings.Join(result.log, "\n"))
