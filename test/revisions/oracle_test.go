@@ -77,6 +77,7 @@ type trackedRollout struct {
 	state        model.RolloutState
 	counts       model.RolloutCounts
 	hosts        map[string]model.RolloutState
+	replaced     []*trackedRollout // the rollouts that it has taken over, directly or through another one
 
 	// After the release:
 	hasEnded bool
@@ -311,6 +312,7 @@ func (o *oracle) join(t, old *trackedRollout) {
 	o.seen["join"]++
 	old.isOver = true
 	t.isJoined = true
+	t.replaced = append(slices.Concat(t.replaced, old.replaced), old)
 	for _, host := range slices.Sorted(maps.Keys(old.hosts)) {
 		// A pending host may await a retry, or may have failed in a rollout that old has replaced in turn.
 		hasFailed := old.revisions[len(old.revisions)-1].turns[host] || slices.Contains(old.failedBefore, host)
@@ -558,7 +560,7 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 		reason = fmt.Sprintf("%d hosts are running, and the batch size is %d", running, t.waves.batch)
 	case t.isResumed:
 		// Docs: "To continue without the host, run `muster rollout resume`."
-	case awaitsRecovery && !hasFailed && !o.mayPrecedeRecovery(t, m):
+	case awaitsRecovery && !hasFailed && !o.hasFailedLate(t, m) && !o.mayPrecedeRecovery(t, m):
 		o.violated(5, "%s has its turn for revision %d before %v have passed", m.name, last.number, t.failedBefore)
 	case awaitsCanary && m.name != t.waves.canary && !o.mayBeRecovering(t, m) && !o.mayPrecede(t, m, t.waves.canary):
 		reason = "the canary is " + string(canary)
@@ -567,6 +569,14 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 	if reason != "" {
 		o.violated(1, "%s has its turn for revision %d, although %s", m.name, last.number, reason)
 	}
+}
+
+// hasFailedLate reports whether a host was still working when t replaced its rollout, and has then failed there.
+func (o *oracle) hasFailedLate(t *trackedRollout, m *machine) bool {
+	hasFailed := func(h model.RolloutHost) bool { return h.Host == m.name && h.State == model.RolloutFailed }
+	return slices.ContainsFunc(t.replaced, func(old *trackedRollout) bool {
+		return old.hosts[m.name] == model.RolloutRunning && slices.ContainsFunc(o.rolloutHosts(old.id), hasFailed)
+	})
 }
 
 // observeCanary accepts the server's choice of another canary if that is allowed now. Its turn may come much later.
