@@ -137,7 +137,7 @@ func (h *history) converge() {
 	h.removeCauses()
 	for _, env := range []string{staging, prod} {
 		status := h.deliver(env)
-		for status != 0 && h.acceptUntriedValue() {
+		for status != 0 && (h.acceptUntriedValue() || h.refillEmptiedRole()) {
 			status = h.deliver(env)
 		}
 

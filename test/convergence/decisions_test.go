@@ -62,3 +62,23 @@ func (h *history) acceptUntriedValue() bool {
 
 	return true
 }
+
+// refillEmptiedRole labels a host if the last command has rightly refused a selector, and reports whether it did.
+// Random edits can make that mistake.
+//
+// Docs: "A role's new selector matches no host in an environment where the role had some."
+func (h *history) refillEmptiedRole() bool {
+	refused := regexp.MustCompile(`new selector "(\w+)=member" matches no host in (\w+)`).FindStringSubmatch(h.lastOutput)
+	if refused == nil {
+		return false
+	}
+
+	label, machines := refused[1], h.machinesIn(refused[2])
+	if slices.ContainsFunc(machines, func(m *machine) bool { return h.config.get(m.id, label) != "" }) {
+		return false
+	}
+
+	return slices.ContainsFunc(machines, func(m *machine) bool {
+		return h.commitEdit(step{"Label a host for the new selector", func() { h.config.set(m.id, label, "member") }})
+	})
+}
