@@ -77,6 +77,7 @@ func (w *workstation) run(env []string, program string, args ...string) (string,
 	cmd := exec.CommandContext(w.t.Context(), program, args...)
 	cmd.Dir = w.checkout
 	cmd.Env = slices.Concat(env, []string{"HOME=" + w.home, "PATH=" + os.Getenv("PATH"), "GIT_CONFIG_NOSYSTEM=1"})
+	cmd.Env = append(cmd.Env, "GOGC=400") // a history runs so many short commands that collecting their garbage adds up
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState == nil {
 		w.t.Fatal(err)
