@@ -18,10 +18,27 @@ func (h *history) noteFailures() {
 	hosts, err := h.api.SelectHosts(h.t.Context(), h.name)
 	h.must(err)
 	for _, host := range hosts.Items {
-		if host.Status == model.StatusFailed {
-			h.failures = append(h.failures, failure{host.Environment + "/" + host.Name, h.saved[host.Environment]})
+		if host.Status != model.StatusFailed {
+			continue
+		}
+
+		for _, c := range h.possibleVersions(host.Environment) {
+			h.failures = append(h.failures, failure{host.Environment + "/" + host.Name, c})
 		}
 	}
+}
+
+// possibleVersions returns the saved site of an environment, and that site without each revision that is not released.
+// A host that is waiting for one rollout can fail another.
+func (h *history) possibleVersions(env string) []config {
+	versions := []config{h.saved[env]}
+	for _, r := range h.listRevisions() {
+		if r.State == model.RevisionOpen {
+			versions = append(versions, h.saved[env].with(h.revisions[r.Number].reversed()))
+		}
+	}
+
+	return versions
 }
 
 // isSparedIn reports whether a site still has a value or an application with which the host has failed, but no longer
