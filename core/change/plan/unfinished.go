@@ -96,7 +96,7 @@ func OverlooksFailure(view revision.View, host *model.HostRow, change *model.Cha
 	return slices.ContainsFunc(FailedChanges(view, host.ID), func(failed *model.Change) bool {
 		isNews := !failed.Ended.Before(change.Created) && !slices.Contains(change.Retries, failed.ID)
 
-		// An edit that was written before a command with once failed is no decision to run that command again.
+		// An edit that was written before a command with once failed must not make that command run again.
 		return isNews && DecisionReason(view, failed) == "" && t.takesOver(failed, edited, unfinishedWork{})
 	})
 }
