@@ -57,8 +57,8 @@ func (f failure) isSparedIn(c config) bool {
 	})
 }
 
-// acceptUntriedValue makes the only decision that a history may need, and reports whether the last command asked for
-// it. If a host has failed with a harmless value and has then lost it, Muster can't know that the value is harmless.
+// acceptUntriedValue lets a value go that no host has passed, and reports whether the last command asked for that.
+// If a host has failed with a harmless value and has then lost it, Muster can't know that the value is harmless.
 //
 // Docs: "A stopped rollout doesn't continue with values that have failed until"
 // Docs: "Giving the failed host its own value doesn't lift this refusal."

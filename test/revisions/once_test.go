@@ -28,6 +28,28 @@ func TestDeletingAFailedChangeDoesNotSkipItsMigration(t *testing.T) {
 	s.expectNever("reload-app", a1)
 }
 
+func TestEditThatIsQueuedBehindAFailingMigrationDoesNotRepeatIt(t *testing.T) {
+	s, a1, _, _ := newStack(t)
+	s.start(set(org, "x", bad))
+	for range 5 {
+		s.lead()
+		for _, m := range s.machines {
+			if m != a1 {
+				s.work(m)
+			}
+		}
+	}
+
+	s.dispatch(a1)
+	if order, _ := s.openOrder(a1); order == "" {
+		t.Fatal("a1 has no order")
+	}
+
+	s.do(set(a1.path(), "v", "v2"))
+	s.expectMigrations("a1: migrate bad")
+	s.expectStatus(a1, model.SyncNotApplied)
+}
+
 func TestMigrationOfACanceledRevisionDoesNotRun(t *testing.T) {
 	s, a1, a2, _ := newStack(t)
 	canceled := s.failMigration()

@@ -572,6 +572,8 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 }
 
 // hasFailedLate reports whether a host was still working when t replaced its rollout, and has then failed there.
+//
+// Docs: "A new rollout then delivers both revisions, starting with the hosts that failed."
 func (o *oracle) hasFailedLate(t *trackedRollout, m *machine) bool {
 	hasFailed := func(h model.RolloutHost) bool { return h.Host == m.name && h.State == model.RolloutFailed }
 	return slices.ContainsFunc(t.replaced, func(old *trackedRollout) bool {

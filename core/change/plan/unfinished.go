@@ -94,6 +94,7 @@ func OverlooksFailure(view revision.View, host *model.HostRow, change *model.Cha
 	}
 
 	return slices.ContainsFunc(FailedChanges(view, host.ID), func(failed *model.Change) bool {
+		// A change that was planned after the failure has left it alone on purpose, as one for new facts does.
 		isNews := !failed.Ended.Before(change.Created) && !slices.Contains(change.Retries, failed.ID)
 
 		// An edit that was written before a command with once failed must not make that command run again.
