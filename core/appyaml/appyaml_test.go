@@ -148,6 +148,20 @@ func TestShortFormsExpand(t *testing.T) {
 	}
 }
 
+func TestScriptInAFileMeansTheSameAsInTheYAML(t *testing.T) {
+	const text = `
+defaults: {data: {source: unread}}
+files: [{path: /a, validate: [sh, -c, SCRIPT, "%s"], risky: {check: [sh, -c, SCRIPT], undo: [sh, -c, SCRIPT]}}]
+services: [{name: a, health: SCRIPT}]
+commands: [{name: a, check: SCRIPT, run: SCRIPT, undo: SCRIPT, environment: {A: SCRIPT, source: unread}}]
+resources: [{collection: commands, attributes: {run: SCRIPT, once: true}}]`
+	got := model.ToJSON(mustRead(t, strings.ReplaceAll(text, "SCRIPT", "{source: proxy.conf}")).Document)
+	want := model.ToJSON(mustRead(t, strings.ReplaceAll(text, "SCRIPT", `"listen ${port};\n"`)).Document)
+	if string(got) != string(want) {
+		t.Errorf("got %s\nwant %s", got, want)
+	}
+}
+
 func TestEveryResourceTypeIsAKeyWithItsAttributesInline(t *testing.T) {
 	document := reflect.VisibleFields(reflect.TypeFor[model.Application]())
 	entry := reflect.VisibleFields(reflect.TypeFor[model.Entry]())
@@ -235,6 +249,10 @@ func TestMistakesNameTheUsersLineAndTheRightKey(t *testing.T) {
 		"files:\n- path: /a\n  source: ../x":                         `a.yaml:6: files[0].source: "../x" is outside`,
 		"files:\n- path: /a\n  source: /etc/shadow":                  `"/etc/shadow" is outside`,
 		"files:\n- path: /a\n  source: binary":                       `binary is not UTF-8 text`,
+		"commands:\n- run: {source: gone}":                           `a.yaml:5: commands[0].run.source: gone does not exist`,
+		"commands: [{run: {source: ../x}}]":                          `"../x" is outside`,
+		"commands: [{run: {}}]":                                      `write a string, or {source: FILE}`,
+		"commands: [{run: {sorce: x}}]":                              `did you mean "source"`,
 		"files: [{path: /a, source: proxy.conf, content: x}]":        `the file also has content`,
 		"files:\n- path: /a\n  notify: stop x":                       `a.yaml:6: notify: "stop x" is not an action`,
 		"files:\n- path: /a\n  notify: reload a, b":                  `a.yaml:6: notify: "reload a, b" is not an action`,

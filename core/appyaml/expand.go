@@ -3,13 +3,10 @@ package appyaml
 import (
 	"cmp"
 	"fmt"
-	"io/fs"
 	"maps"
-	"path"
 	"slices"
 	"strings"
 	"sync"
-	"unicode/utf8"
 
 	"github.com/muster-hq/muster/core/comodit/appformat"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
@@ -70,6 +67,10 @@ func Expand(m *yamldoc.Mistakes, app *yamldoc.Node, opts Options) {
 
 	if behavior.Literal {
 		return
+	}
+
+	for _, key := range app.Keys {
+		x.expandScripts(app.Fields[key], shape.Fields[key], key)
 	}
 
 	x.expandStrings()
@@ -185,48 +186,6 @@ func (x *expander) expandServices() {
 	}
 }
 
-// expandSources replaces each file's "source" with the content that it names.
-func (x *expander) expandSources() {
-	for i, file := range x.app.List("files") {
-		source := file.Remove("source")
-		if source == nil {
-			continue
-		}
-
-		place := itemPlace("files", i) + ".source"
-		name := path.Clean(source.Text())
-		switch {
-		case file.Get("content") != nil:
-			x.fail(source, place, "the file also has content: keep one")
-		case x.ReadSource == nil:
-			x.fail(source, place, "this application is not read from a directory: write the template under content instead")
-		case resourcetype.IsTemplate(name):
-			x.fail(source, place, "a source can't be a template: list each file with its own source, or use a tree")
-		case !fs.ValidPath(name):
-			x.fail(source, place, "%.200q is outside the application's directory: move the file there, and use a relative path",
-				source.Text())
-		default:
-			x.readSource(file, source, name, place)
-		}
-	}
-}
-
-func (x *expander) readSource(file, source *yamldoc.Node, name, place string) {
-	sourcePath, content, err := x.ReadSource(name)
-	if err != nil {
-		x.fail(source, place, "%v", err)
-		return
-	}
-
-	if !utf8.Valid(content) {
-		x.fail(source, place, "%s is not UTF-8 text, so it cannot be a template: put binary files in a tree", sourcePath)
-		return
-	}
-
-	// With this position, an error in the template points to its line in the source.
-	file.Set("content", &yamldoc.Node{File: sourcePath, Block: true, Kind: "string", Scalar: string(content)})
-}
-
 // expandResourceTypes moves the resources under keys such as "cron" to "resources", in the order of the file.
 func (x *expander) expandResourceTypes() {
 	types := typesByKey()
@@ -248,6 +207,7 @@ func (x *expander) expandResourceTypes() {
 				entry = nestAttributes(entry, definition.Name, attributeShapes[definition.Name])
 			} else if shape := attributeShapes[entry.Get("collection").Text()]; shape != nil && entry.Get("attributes") != nil {
 				x.Check(entry.Get("attributes"), shape, x.within(place+".attributes"))
+				x.expandScripts(entry.Get("attributes"), shape, place+".attributes")
 			}
 
 			x.nameEntry(entry, place)

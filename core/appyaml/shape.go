@@ -58,12 +58,15 @@ func Shape() *yamldoc.Shape {
 	KeepEmptyMemberships(s)
 
 	file := s.Fields["files"].Item
-	file.Set("source", &yamldoc.Shape{
+	file.Set(keySource, &yamldoc.Shape{
 		Kind:     "string",
 		Unquoted: true,
 		Doc:      "The file with the template, relative to the application's directory.",
 	})
 	file.Fields["template"].Advice = "to read the template from a file, write source: FILE"
+	allowSource(file.Fields["validate"].Item)
+	allowSource(s.Fields["services"].Item.Fields["health"])
+	allowRiskySources(s)
 
 	for _, definition := range resourcetype.List() {
 		s.Set(KeyOf(definition.Name), &yamldoc.Shape{Kind: "array", Item: inlineShape(definition)})
@@ -73,6 +76,7 @@ func Shape() *yamldoc.Shape {
 	for _, field := range s.Fields {
 		if field.Kind == "array" {
 			addSynonyms(field.Item)
+			allowRiskySources(field.Item)
 			field.Item.Hints = hints
 		}
 	}
@@ -142,6 +146,16 @@ func inlineShape(definition resourcetype.Definition) *yamldoc.Shape {
 func attributeShape(definition resourcetype.Definition) *yamldoc.Shape {
 	s := shapeOf(reflect.TypeOf(definition.New()))
 	s.Template = false
+	for key, field := range s.Fields {
+		if definition.IsScript(key) {
+			allowSource(field)
+		}
+	}
+
+	if definition.Name == resourcetype.Commands {
+		allowSource(s.Fields["environment"].Item)
+	}
+
 	return s
 }
 
