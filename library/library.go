@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"regexp"
 	"strings"
 
 	"github.com/muster-hq/muster/core/appyaml"
@@ -15,20 +16,23 @@ import (
 	"github.com/muster-hq/muster/internal/typo"
 )
 
-//go:embed applications/*.yaml
+//go:embed applications
 var files embed.FS
+
+// definition is the file in an application's directory that declares its parameters and resources.
+const definition = "application.yaml"
 
 // Application is an application of the library.
 type Application struct {
 	Name   string
-	Source string // its YAML file, with comments
+	Source string // its application.yaml, with comments
 }
 
-// Names returns the names of the applications, sorted by their files.
+// Names returns the names of the applications, in alphabetical order.
 func Names() []string {
-	names, _ := fs.Glob(files, "applications/*.yaml") // the pattern is valid
+	names, _ := fs.Glob(files, "applications/*/"+definition) // the pattern is valid
 	for i, name := range names {
-		names[i] = strings.TrimSuffix(path.Base(name), ".yaml")
+		names[i] = path.Base(path.Dir(name))
 	}
 
 	return names
@@ -42,9 +46,9 @@ func Get(name string) (Application, error) {
 		}
 	}
 
-	source, err := files.ReadFile("applications/" + name + ".yaml")
+	source, err := files.ReadFile("applications/" + name + "/" + definition)
 	if err == nil {
-		return Application{Name: name, Source: futureSource(source)}, nil
+		return Application{Name: name, Source: string(source)}, nil
 	}
 
 	if near := typo.Nearest(name, Names()); near != "" {
@@ -62,10 +66,23 @@ func (a Application) ID() string {
 	return fmt.Sprintf("%X", sum[:16])
 }
 
+// Files returns the application's directory, with its README.md, application.yaml, templates and scripts.
+func (a Application) Files() fs.FS {
+	dir, _ := fs.Sub(files, "applications/"+a.Name) // Get has accepted the name
+	return dir
+}
+
+// ReadSource reads a file in the application's directory, for appyaml.Options.
+func (a Application) ReadSource(name string) (file string, content []byte, err error) {
+	content, err = fs.ReadFile(a.Files(), name)
+	return path.Join(a.Name, name), []byte(futureSource(content)), err
+}
+
 // Document returns a copy for an organization: the document with its contents and with CopyOf. The caller may change
 // it.
 func (a Application) Document() (model.Application, error) {
-	app, err := appyaml.Read(a.Name+".yaml", []byte(a.Source), appyaml.Options{Name: a.Name})
+	opts := appyaml.Options{Name: a.Name, ReadSource: a.ReadSource}
+	app, err := appyaml.Read(path.Join(a.Name, definition), []byte(a.Source), opts)
 	if err != nil {
 		return model.Application{}, fmt.Errorf("application %s of the library: %w", a.Name, err)
 	}
@@ -75,32 +92,27 @@ func (a Application) Document() (model.Application, error) {
 	return doc, err
 }
 
-// Guide returns the comment at the top of the file, which is Markdown and begins with an example.
+// Guide returns the application's README from its first example on. Its links are relative to the reference page.
 func (a Application) Guide() string {
-	var b strings.Builder
-	for line := range strings.Lines(a.Source) {
-		text, ok := strings.CutPrefix(line, "#")
-		if !ok {
-			break
-		}
-
-		b.WriteString(strings.TrimPrefix(text, " "))
-	}
-
-	return b.String()
+	const fence = "```"
+	readme, _ := fs.ReadFile(a.Files(), "README.md") // a test reads them all
+	_, guide, _ := strings.Cut(string(readme), fence)
+	guide = regexp.MustCompile(`\]\(\.\./([a-z-]+)/README\.md`).ReplaceAllString(guide, "]($1.md")
+	return fence + strings.ReplaceAll(guide, "](../../../docs/reference/", "](../")
 }
 
-// Text returns Source as it is shown to people. Its comment has a heading in place of Markdown's code fences.
+// Text returns Source as it is shown to people, with the guide in a comment at the top.
 func (a Application) Text() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# %s, from Muster's library. To configure it, use settings like these:\n#\n", a.Name)
-	for line := range strings.Lines(a.Source) {
-		if !strings.HasPrefix(line, "# ```") {
-			b.WriteString(line)
+	for line := range strings.Lines(a.Guide()) {
+		if !strings.HasPrefix(strings.TrimSpace(line), "```") {
+			fmt.Fprintln(&b, strings.TrimSpace("# "+line))
 		}
 	}
 
-	return b.String()
+	fmt.Fprintf(&b, "#\n# To get this file with its templates and scripts, run: muster library export %s\n\n", a.Name)
+	return b.String() + a.Source
 }
 
 // Systems returns the names of the systems that an application of the library supports at a level.

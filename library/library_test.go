@@ -40,7 +40,7 @@ func example(t *testing.T, app library.Application) map[string]json.RawMessage {
 	t.Helper()
 	block := regexp.MustCompile("(?s)^```yaml\n(.*?)```").FindStringSubmatch(app.Guide())
 	if block == nil {
-		t.Fatal("the comment at the top does not begin with a block of YAML")
+		t.Fatal("the README's first example is not YAML")
 	}
 
 	v, err := yamldoc.Decode([]byte(block[1]))
@@ -272,6 +272,24 @@ func TestCopyIsNotEditedAfterItIsPrintedAndReadAgain(t *testing.T) {
 		if strings.Contains(string(text), "\nhandlers:") && !strings.Contains(string(text), "on: [_uninstall]") {
 			t.Errorf("%s is printed without notify:\n%s", name, text)
 		}
+	}
+}
+
+// Each directory must work by itself in a site, so applications can't share a file.
+func TestServersHaveTheSameScriptForInterimCertificates(t *testing.T) {
+	var scripts []string
+	for _, name := range []string{"haproxy", "nginx"} {
+		app, _ := get(t, name)
+		_, script, err := app.ReadSource("scripts/interim-certificates.sh")
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		scripts = append(scripts, string(script))
+	}
+
+	if scripts[0] != scripts[1] {
+		t.Error("the scripts differ: copy the one that you edited")
 	}
 }
 

@@ -4,7 +4,6 @@ package machine
 
 import (
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 )
@@ -21,7 +20,7 @@ func TestRemovedAccessIsGoneAndHardeningApplies(t *testing.T) {
 	r.offer("openssh-server", "memcached", "cron")
 	r.sh(`apt-get -qy install --no-install-recommends openssh-server cron; ssh-keygen -q -t ed25519 -N '' -f /root/key
 		echo "127.0.1.1 $(hostname)" >>/etc/hosts`)
-	r.muster("app", "create", "-f", r.local("base.yaml", readLibrary(t, "base")))
+	r.createFromLibrary("base")
 	r.muster("setting", "set", "base_time_sync", "false", "--host", host)
 	r.muster("app", "install", "base", host)
 
@@ -36,16 +35,6 @@ func TestRemovedAccessIsGoneAndHardeningApplies(t *testing.T) {
 	r.behavior("AccountsPermissionsAndFactsOfAHardeningRole", hardens)
 	r.behavior("PermissionsThatBecameRecursiveAreRestored", restoresAddedMatches)
 	r.behavior("HandlersPrecedeLateCommandsAndOptionsSwitchOff", ordersHandlers)
-}
-
-func readLibrary(t *testing.T, name string) string {
-	t.Helper()
-	text, err := os.ReadFile("../../library/applications/" + name + ".yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	return string(text)
 }
 
 // setAdmins sets base_admins, in which KEY stands for the guest's key, and returns the output.

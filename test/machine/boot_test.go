@@ -7,7 +7,7 @@ import "testing"
 func TestLibraryApplicationMariaDBHasNoDriftAfterReboots(t *testing.T) {
 	r := start(t)
 	r.offer("mariadb-server")
-	r.muster("app", "create", "-f", r.local("mariadb.yaml", readLibrary(t, "mariadb")))
+	r.createFromLibrary("mariadb")
 	r.muster("setting", "set", "mariadb_databases", `[{"name": "shop", "collation": "utf8_general_ci"}]`, "--host", host)
 
 	// The server has other names for these privileges, or merges them.

@@ -202,12 +202,12 @@ func (r *rig) prepare(name string, c trial) {
 	r.createFromLibrary(name)
 }
 
-// createFromLibrary creates an application from its file, so that an edit can be tried without building the server.
+// createFromLibrary creates an application from its files, so that an edit can be tried without building the server.
 func (r *rig) createFromLibrary(name string) {
 	r.t.Helper()
-	text, err := os.ReadFile("../../library/applications/" + name + ".yaml")
+	file, err := filepath.Abs("../../library/applications/" + name + "/application.yaml")
 	r.must(err)
-	r.muster("app", "create", "-f", r.local(name+".yaml", string(text)))
+	r.muster("app", "create", "-f", file)
 }
 
 // offerFor makes the packages of a trial available in the guest.

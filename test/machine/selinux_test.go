@@ -182,12 +182,13 @@ func testLibraryWithSELinux(r *selinuxRig) {
 	// HAProxy is missing, because Debian's policy keeps it from listening on its own master socket.
 	applications := []string{"base", "ssh-hardening", "nginx"}
 	for _, name := range applications {
-		text, err := os.ReadFile("../../library/applications/" + name + ".yaml")
+		r.muster("library", "export", name, name)
+		text, err := os.ReadFile(r.dir + "/" + name + "/application.yaml")
 		r.must(err)
 
 		// Under emulation, a risky change would be undone for being too slow.
 		patient := regexp.MustCompile(`\btimeout: \d+`).ReplaceAllString(string(text), "timeout: 600")
-		r.muster("app", "create", "-f", r.local(name+".yaml", "name: "+name+"\n"+patient))
+		r.muster("app", "create", "-f", r.local(name+"/application.yaml", patient))
 		r.muster("app", "install", name, host)
 	}
 

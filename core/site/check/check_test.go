@@ -452,7 +452,16 @@ func TestExamplesAndLibraryHaveNoFindings(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		expect(t, check(t, "muster.yaml", "site: s", "applications/"+name+".yaml", app.Source))
+		dir := t.TempDir()
+		if err := os.CopyFS(filepath.Join(dir, "applications", name), app.Files()); err != nil {
+			t.Fatal(err)
+		}
+
+		if err := os.WriteFile(filepath.Join(dir, "muster.yaml"), []byte("site: s"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		expect(t, checkDirectory(t, dir))
 	}
 }
 

@@ -102,20 +102,26 @@ func (r *siteReader) expandApplications(top *yamldoc.Node) {
 		}
 
 		before := r.Count()
-		leave := r.enter(from)
-		appyaml.Expand(&r.Mistakes, app, appyaml.Options{
-			Place:      "applications." + name,
-			Extra:      extra,
-			ReadSource: func(source string) (string, []byte, error) { return r.readSource(path.Join(from.sourceDir, source)) },
-		})
-		leave()
+		opts := appyaml.Options{Place: "applications." + name, Extra: extra}
+		if from.fromLibrary {
+			r.expandFromLibrary(name, app, opts)
+		} else {
+			opts.ReadSource = func(source string) (string, []byte, error) {
+				return r.readSource(path.Join(from.sourceDir, source))
+			}
+
+			leave := r.enter(from)
+			appyaml.Expand(&r.Mistakes, app, opts)
+			leave()
+		}
+
 		r.markBroken(app, before)
 	}
 
 	r.tree.ignored = slices.DeleteFunc(r.tree.ignored, func(file string) bool { return r.sources[file] })
 }
 
-// readSource reads an application's template. name is its path in the site.
+// readSource reads an application's template or script. name is its path in the site.
 func (r *siteReader) readSource(name string) (file string, content []byte, err error) {
 	for used := name; used != "."; used = path.Dir(used) {
 		r.sources[used] = true
@@ -131,6 +137,7 @@ func (r *siteReader) readSource(name string) (file string, content []byte, err e
 		err = appyaml.MissingSource(file)
 	}
 
+	r.checkMerged(&yamldoc.Node{File: file}, "the file", content)
 	return file, content, err
 }
 

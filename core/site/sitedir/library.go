@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/muster-hq/muster/core/appyaml"
 	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
@@ -60,6 +61,16 @@ func (r *siteReader) addFromLibrary(top, item *yamldoc.Node) {
 	moveTo(n, item)
 	r.origins[n] = origin{fromLibrary: true}
 	r.addObject(top, "applications", app.Name, n)
+}
+
+// expandFromLibrary expands an application that addFromLibrary has added, with the library's templates and scripts.
+func (r *siteReader) expandFromLibrary(name string, n *yamldoc.Node, opts appyaml.Options) {
+	app, _ := library.Get(name) // addFromLibrary has found it
+	opts.ReadSource = app.ReadSource
+	appyaml.Expand(&r.Mistakes, n, opts)
+
+	// The site doesn't have those files, so errors must not point to them.
+	moveTo(n, n)
 }
 
 // moveTo gives n and all within it the position of another node.

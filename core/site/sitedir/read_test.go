@@ -41,7 +41,7 @@ func TestSchemaAcceptsTheLibraryAndAllExampleApplications(t *testing.T) {
 	t.Parallel()
 	schema := compileSchema(t, "application")
 	var files []string
-	for _, pattern := range []string{"library/applications", "examples/applications", "examples/*/applications"} {
+	for _, pattern := range []string{"library/applications/*", "examples/applications", "examples/*/applications"} {
 		found, _ := filepath.Glob(filepath.Join("..", "..", "..", pattern, "*.yaml"))
 		if len(found) == 0 {
 			t.Fatalf("there are no applications in %s", pattern)

@@ -3,6 +3,8 @@ package cli
 import (
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -40,13 +42,25 @@ To try an application on another system, list that system in the setting accepte
 				example: "  muster library list",
 			},
 			{
-				use:   "show APPLICATION",
-				short: "Print a library application, with an example, its settings and its resources",
-				route: "store.show",
-				level: ofApplications,
-				example: `  muster library show nginx
-  muster library show nginx > applications/nginx.yaml    # start your own version in a site`,
-				send: showLibrary,
+				use:     "show APPLICATION",
+				short:   "Print a library application, with an example, its settings and its resources",
+				route:   "store.show",
+				level:   ofApplications,
+				example: "  muster library show nginx",
+				send:    showLibrary,
+			},
+			{
+				use:    "export APPLICATION [DIR]",
+				short:  "Copy a library application's files into a site, to start your own version",
+				run:    exportFromLibrary,
+				access: offline,
+				long: `Copy an application from this program's library into a new directory, with its README,
+application.yaml, templates and scripts. In a site, DIR defaults to applications/APPLICATION. The
+site then uses your version, which muster library upgrade no longer changes.
+
+You don't need a copy to use an application or to change its settings.`,
+				example: "  muster library export nginx\n" +
+					"  muster library export nginx site/applications/proxy",
 			},
 			{
 				use:   "add APPLICATION",
@@ -167,6 +181,32 @@ func showLibrary(s *session, op client.Op) error {
 
 	_, err := io.WriteString(s.out.W, app.Source)
 	return err
+}
+
+// exportFromLibrary writes the files of a library application into a directory that doesn't exist yet.
+func exportFromLibrary(s *session) error {
+	app, err := library.Get(s.args[0])
+	if err != nil {
+		return err
+	}
+
+	dir := filepath.Join("applications", app.Name)
+	if len(s.args) > 1 {
+		dir = s.args[1]
+	} else if !sitedir.IsSite(".") {
+		return usagef("the current directory is not a site: change to one, or specify a directory for the files")
+	}
+
+	if _, err := os.Lstat(dir); err == nil {
+		return model.Errorf(model.Conflict, "%s already exists: remove it, or specify another directory", dir)
+	}
+
+	if err := os.CopyFS(dir, app.Files()); err != nil {
+		return err
+	}
+
+	s.note("Copied %s to %s", app.Name, output.OneLine(dir))
+	return nil
 }
 
 // writeCopy sends a request that creates or updates the organization's copy of a library application, and confirms it

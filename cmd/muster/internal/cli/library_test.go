@@ -34,6 +34,23 @@ func TestLibraryUpdateShowsADiffAndKeepsEdits(t *testing.T) {
 	sh.prints("app show metrics --download defaults", 0, "ARGS=@")
 }
 
+func TestExportedLibraryApplicationKeepsItsLayoutAndReplacesTheOriginal(t *testing.T) {
+	e := newShell(t).writeSite("roles.yaml", "proxy: {hosts: tier=proxy, applications: [nginx]}")
+	dir := filepath.Join(e.folder, "applications", "nginx")
+	e.prints("library export nginx", exitUsage, "is not a site")
+	e.ok("library export nginx " + dir)
+	for _, name := range []string{"README.md", "application.yaml", "templates/nginx.conf.ftl", "scripts/reload.sh"} {
+		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
+			t.Error(err)
+		}
+	}
+
+	e.file("site/applications/nginx/scripts/reload.sh", "my-own-reload\n")
+	e.prints("library export nginx "+dir, exitConflict, "already exists")
+	e.ok("apply " + e.folder + " --detach")
+	e.prints("app show nginx --org acme -o json", 0, "my-own-reload")
+}
+
 func TestInstallAddsAnApplicationThatOnlyTheLibraryHas(t *testing.T) {
 	sh := newShell(t).seed()
 	sh.expect("app install node-exporter web1 --env Dev --dry-run", exitTasksFailed, "not reported its operating system")

@@ -135,6 +135,8 @@ func TestEmptyOrUnmergedFileIsInvalid(t *testing.T) {
 			strings.Replace(shopFile, "hello", "!text settings.txt", 1)}},
 		{"conflict that ends in line 6", []string{"applications/a/a.conf", conflict,
 			"applications/a/application.yaml", "files: [{path: /a, source: a.conf}]"}},
+		{"conflict that ends in line 6", []string{"applications/a/a.sh", conflict,
+			"applications/a/application.yaml", "commands: [{name: a, run: {source: a.sh}}]"}},
 	} {
 		e := sh.writeSite(c.files...)
 		e.expect("validate "+e.folder, exitUsage, c.says)

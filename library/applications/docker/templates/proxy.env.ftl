@@ -1,0 +1,6 @@
+# Managed by Muster.
+<#if docker_proxy != ''>
+HTTP_PROXY="${docker_proxy?j_string}"
+HTTPS_PROXY="${docker_proxy?j_string}"
+NO_PROXY="${docker_no_proxy?join(',')}"
+</#if>

@@ -1,0 +1,4 @@
+conf=$(mktemp)
+trap 'rm "$conf"' EXIT
+{ echo "frontend test"; echo " timeout client 1s"; echo " bind :443 ssl crt $1"; } >"$conf"
+haproxy -c -f "$conf"

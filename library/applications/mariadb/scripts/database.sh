@@ -1,0 +1,4 @@
+{
+  echo "create database if not exists \`$DB\`;"
+  [ -z "$COLLATION" ] || echo "alter database \`$DB\` collate $COLLATION;"
+} | mariadb

@@ -1,0 +1,3 @@
+empty=$(mktemp -d)
+trap 'rm -rf "$empty"' EXIT
+mariadbd --defaults-file="$1" --datadir="$empty" --user=root --help --verbose >/dev/null
