@@ -1,7 +1,9 @@
 #!/bin/sh
 # Managed by Muster. FOR_NGINX, FOR_HAPROXY and FOR_OTHERS have one word for each certificate, in the form NAME=DOMAIN,DOMAIN.
+# shellcheck disable=SC2153,SC2317 # variables come from the environment, and "each" calls functions by name
 set -fu
 export LC_ALL=C
+# shellcheck source=/dev/null
 . /etc/muster-acme.conf
 dir=/var/lib/muster-acme
 state=/var/lib/muster-certbot
@@ -20,14 +22,15 @@ case $proxies in *nginx*) CERTIFICATES="${FOR_NGINX:-} $CERTIFICATES";; esac
 
 PORT=80
 ADDRESS=
-if [ $PROXIED = true ] || { [ $PROXIED = auto ] && [ -n "$proxies" ]; }; then
+if [ "$PROXIED" = true ] || { [ "$PROXIED" = auto ] && [ -n "$proxies" ]; }; then
   PORT=8402
-  [ $HAS_PEERS = true ] || ADDRESS=127.0.0.1
+  [ "$HAS_PEERS" = true ] || ADDRESS=127.0.0.1
 fi
 
 fail() { echo "$*"; status=1; }
 names() { for wanted in $CERTIFICATES; do echo "${wanted%%=*}"; done; }
 is_served() { [ -n "$(servers_with "$dir/$1.pem")" ]; }
+# shellcheck disable=SC2086 # it is a list of words
 is_listed() { printf '%s\n' $LISTED_NAMES | grep -qxF "$1"; }
 is_unexpired() { openssl x509 -noout -checkend 0 -in "$1" >/dev/null 2>&1; }
 contents() { cat "$live/muster-$1/fullchain.pem" "$live/muster-$1/privkey.pem"; }
@@ -52,6 +55,7 @@ lock() { install -d -m 700 $state && exec 9<$state && flock 9 || exit; }
 
 # Prints the names of the certificates on the machine.
 existing() {
+  # shellcheck disable=SC2012 # the schemas allow only plain names
   {
     ls "$renewal" | sed -n 's/^muster-\(.*\)\.conf$/\1/p'
     ls "$dir" | sed -n 's/\.pem$//p'
@@ -64,6 +68,7 @@ request_reason() {
   if [ -z "$have" ] || [ ! -s "$renewal/muster-$1.conf" ]; then
     echo 'the CA has not issued it yet'
   elif [ "$have" != "$(echo "$2" | tr ',A-Z' '\na-z' | sort -u)" ]; then
+    # shellcheck disable=SC2086 # splitting joins the lines
     echo 'it has other names:' $have
   elif [ "$(stored "$1" server)" != "$SERVER" ]; then
     echo "it is from another CA: $(stored "$1" server)"
@@ -81,9 +86,12 @@ is_deployed() {
 # The file NAME.reload stays if the reload fails, so that the check notices.
 deploy() {
   new=$(mktemp "$dir/.new.XXXXXX") || return
+  # shellcheck disable=SC2015 # any failed step removes the file
   contents "$1" >"$new" && chgrp "$GROUP" "$new" && chmod 640 "$new" && sync "$new" &&
     touch "$dir/.$1.reload" && mv "$new" "$dir/$1.pem" || { rm -f "$new"; return 1; }
+  # shellcheck disable=SC2046,SC2086 # both are lists of words
   services=$(printf '%s\n' $(servers_with "$dir/$1.pem") $RELOAD | sort -u)
+  # shellcheck disable=SC2086 # it is a list of words
   [ -z "$services" ] || systemctl try-reload-or-restart $services || return
   rm "$dir/.$1.reload"
 }
@@ -108,6 +116,7 @@ run_certbot() {
   rm -f "$options"
   [ $result != 0 ] || return 0
   detail=$(printf '%s\n' "$out" | sed -n 's/^ *Detail: //p')
+  # shellcheck disable=SC2086 # splitting joins the lines
   echo ${detail:-$(printf '%s\n' "$out" | grep -v '^\(Saving debug log\|Ask for help\|$\)' | tail -n 3)}
   return 1
 }
@@ -136,6 +145,7 @@ apply_one() {
     # The server may have borrowed a better certificate than the last one with this name.
     [ ! -s "$dir/$1.pem" ] && [ -s "$renewal/muster-$1.conf" ] || return 0
   fi
+  # shellcheck disable=SC2086 # splitting joins the lines
   is_deployed "$1" || reason=$(deploy "$1" 2>&1) || fail "certificate $1:" $reason
 }
 

@@ -1,3 +1,5 @@
+#!/bin/sh
+# Checks that a package source matches PATTERN.
 set -f
 policy=$(LC_ALL=C apt-cache policy)
 printf '%s\n' "$policy" | sed -n 's/^ *release //p' | {

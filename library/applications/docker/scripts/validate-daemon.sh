@@ -1,3 +1,5 @@
+#!/bin/sh
+# Checks the new configuration $1, and that its data directory $2 doesn't leave containers or volumes behind.
 command -v dockerd >/dev/null || exit 0
 # Asking a stopped daemon would start it.
 if systemctl -q is-active docker.service; then

@@ -1,3 +1,5 @@
+#!/bin/sh
+# Fails if another firewall is in use.
 found=
 if [ -d /run/systemd/system ]; then
   units=$(systemctl show -p Id,ActiveState,UnitFileState firewalld shorewall netfilter-persistent iptables ip6tables nftables)
@@ -9,5 +11,6 @@ chains=$(nft list chains)
 [ -n "$found" ] || found=$(printf '%s\n' "$chains" | awk '$1 == "table" { table = $2 " " $3 }
   /hook input/ && table != "inet muster" && (/policy drop/ || table ~ /firewalld/) { print "the nftables table " table; exit }')
 [ -n "$found" ] || exit 0
+# shellcheck disable=SC2086,SC2116 # echo joins the lines
 echo "another firewall would block the ports that this one opens ($(echo $found)): $ADVICE"
 exit 1

@@ -1,3 +1,4 @@
+#!/bin/sh
 # Managed by Muster. Provides what the server uses until the CA has issued its certificates. $1 is check or apply.
 # CERTIFICATES has one word for each certificate, in the form NAME=DOMAIN,DOMAIN.
 set -efu
@@ -11,9 +12,11 @@ coverage() {
 
 # Prints the files of the certificates that the servers use or have used, as CHAIN or CHAIN:KEY.
 candidates() {
+  # shellcheck disable=SC2020 # both characters end a directive
   nginx -T 2>/dev/null | sed 's/#.*//' | tr ';{' '\n\n' | tr -d "\"'" | awk '$1 == "ssl_certificate" { chain = $2 }
     $1 == "ssl_certificate_key" { key = $2 } chain && key { print chain ":" key; chain = key = "" }'
   grep -so ' crt /[^ ]*' /etc/haproxy/haproxy.cfg | cut -d' ' -f3
+  # shellcheck disable=SC2012 # the schemas allow only plain names
   [ ! -d $dir ] || ls -t $dir | sed -n "s|.*\.pem$|$dir/&|p"
 }
 
@@ -24,7 +27,7 @@ best_candidate() {
   most=0
   for candidate in $(candidates); do
     count=$(coverage "${candidate%:*}" "$1")
-    if [ "$count" -gt $most ] && has_key "$candidate"; then
+    if [ "$count" -gt "$most" ] && has_key "$candidate"; then
       most=$count
       echo "$candidate"
     fi
@@ -52,5 +55,6 @@ for certificate in $CERTIFICATES; do
 done
 
 # No file is replaced earlier, because two sites may have swapped their names.
+# shellcheck disable=SC2086 # it is a list of words
 for name in $(printf '%s\n' $staged | sort -u); do mv "$dir/.$name.interim" "$dir/$name.pem"; done
 if [ -n "$staged" ] && command -v restorecon >/dev/null; then restorecon -R $dir; fi

@@ -1,3 +1,5 @@
+#!/bin/sh
+# Reloads the server, and fails unless it takes the new configuration.
 master=$(systemctl show -p MainPID --value haproxy)
 [ "$master" != 0 ] || exit 0
 workers() { grep -ls "^PPid:.$master\$" /proc/[0-9]*/status || true; }

@@ -1,3 +1,5 @@
+#!/bin/sh
+# Replaces the privileges of ACCOUNT with GRANTS.
 grants() { printf %s "$GRANTS" | grep . | while read -r grant; do printf 'grant %s to %s;\n' "$grant" "$ACCOUNT"; done; }
 {
   echo "set sql_mode = 'NO_AUTO_CREATE_USER'; create role if not exists muster;"

@@ -1,3 +1,5 @@
+#!/bin/sh
+# Fails if hand-made sites or files would lose their effect.
 main=/etc/nginx/nginx.conf
 [ -e $main ] && ! grep -q '^# Managed by Muster' $main || exit 0
 is_hand_made() {
@@ -5,10 +7,12 @@ is_hand_made() {
     ! grep -qs "^ $file $(md5sum <"$file" | cut -c-32)" /var/lib/dpkg/status &&
     ! rpm -qf --dump "$file" 2>/dev/null | grep -q " $(sha256sum <"$file" | cut -c-64) "
 }
-sites= others=
+sites=
+others=
 for path in /etc/nginx/sites-enabled/*; do
   if is_hand_made "$path"; then sites="$sites $path"; fi
 done
+# shellcheck disable=SC2010 # any other name counts, however odd
 if [ -e /etc/nginx/sites-enabled/default ] && ls /var/www/html 2>/dev/null | grep -qv '^index.nginx-'; then sites="$sites /var/www/html"; fi
 # The sites in conf.d stay, but the first of them would lose the requests for unknown names.
 for path in /etc/nginx/conf.d/*.conf; do

@@ -1,3 +1,5 @@
+#!/bin/sh
+# Checks that the server accepts the certificate and key in the file $1.
 conf=$(mktemp)
 trap 'rm "$conf"' EXIT
 echo "events {} http { ssl_certificate $1; ssl_certificate_key $1; server { listen unix:$conf.socket ssl; } }" >"$conf"

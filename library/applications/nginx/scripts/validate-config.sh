@@ -1,3 +1,6 @@
+#!/bin/sh
+# Checks the new configuration $1.
+
 # A summary of the error shows the last line, so the closing remark is dropped.
 out=$(nginx -qt -c "$1" 2>&1) || { echo "$out" | grep -v "test failed$" >&2; exit 1; }
 
@@ -8,6 +11,7 @@ for name in $2; do
   [ ! -e "/var/www/$name" ] || continue
   for domain in $(sites "$1" | awk -v root="/var/www/$name" '$2 == root { print $1 }'); do
     old=$(sites /etc/nginx/nginx.conf | awk -v domain="$domain" '$1 == domain { print $2; exit }')
+    # shellcheck disable=SC2015 # all three are conditions
     [ -d "$old" ] && ! grep -qF "root $old;" "$1" && grep -rqv "^$(basename "$old") on " "$old" || continue
     echo "$domain would stop serving the files in $old: set the site's root, or copy them to /var/www/$name" >&2
     exit 1

@@ -1,3 +1,5 @@
+#!/bin/sh
+# Checks that the role NAME has its ATTRIBUTES, ROLES and PASSWORD.
 found=$(psql -XAt -v ON_ERROR_STOP=1 -v name="$NAME" -v attributes="$ATTRIBUTES" -v roles="$ROLES" -v password="${PASSWORD:+t}" <<'END'
 select (rolsuper, rolcreatedb, rolcreaterole, rolreplication, rolbypassrls, rolcanlogin) =
   ('superuser' = any(a), 'createdb' = any(a), 'createrole' = any(a), 'replication' = any(a), 'bypassrls' = any(a), 'login' = any(a))

@@ -1,3 +1,5 @@
+#!/bin/sh
+# Checks the access rules, and then reloads the server, or restarts it if an option requires that.
 systemctl -q is-active "$UNIT" || exit 0
 ask() { runuser -u postgres -- psql -XAt -c "$1"; }
 wrong=$(ask "select 'pg_hba.conf, line ' || line_number || ': ' || error from pg_hba_file_rules where error is not null")

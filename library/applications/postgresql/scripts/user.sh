@@ -1,3 +1,6 @@
+#!/bin/sh
+# Creates the role NAME, and sets its ATTRIBUTES, ROLES and PASSWORD.
+
 # The statement with the password must not be logged.
 export PGOPTIONS='-c log_statement=none -c log_min_error_statement=panic -c log_min_duration_statement=-1 -c log_min_duration_sample=-1
   -c log_transaction_sample_rate=0 -c pg_stat_statements.track_utility=off'

@@ -1,3 +1,5 @@
+#!/bin/sh
+# Fails if Redis is already running or has a hand-made configuration.
 is_hand_made() {
   file=$(realpath -eq "$1") && [ -f "$file" ] &&
     ! grep -qs "^ $file $(md5sum <"$file" | cut -c-32)" /var/lib/dpkg/status &&

@@ -1,3 +1,4 @@
+#!/bin/sh
 # Managed by Muster. Checks the new configuration $1 of Redis, and prepares the running server for it.
 
 # Redis cannot test a configuration, but stops at the first wrong line. That must be the one which is added here.
@@ -8,7 +9,8 @@ case $said in *">>> 'end-of-file'"*) ;; *) echo "$said"; exit 1;; esac
 value() { sed -n "s/^$1 //p" "$2" | tail -n 1 | tr -d '"'; }
 old=/etc/redis/redis.conf
 [ -e $old ] || exit 0
-export REDISCLI_AUTH="$(value requirepass $old)"
+REDISCLI_AUTH=$(value requirepass $old)
+export REDISCLI_AUTH
 [ -n "$REDISCLI_AUTH" ] || unset REDISCLI_AUTH
 socket=$(value unixsocket $old)
 ask() { if [ -n "$socket" ]; then redis-cli -s "$socket" "$@"; else redis-cli -p "$(value port $old)" "$@"; fi; }
@@ -27,7 +29,7 @@ storage() {
 # Redis starts empty if it doesn't find its files.
 for default in dir=/var/lib/redis dbfilename=dump.rdb appenddirname=appendonlydir appendfilename=appendonly.aof; do
   key=${default%=*}
-  [ "$(value $key $old | grep . || echo ${default#*=})" != "$(value $key "$1" | grep . || echo ${default#*=})" ] || continue
+  [ "$(value "$key" $old | grep . || echo ${default#*=})" != "$(value "$key" "$1" | grep . || echo ${default#*=})" ] || continue
   if has_keys; then
     echo "Redis would start without its keys, because $key changes: stop it, move its files, and apply again"
     exit 1

@@ -1,3 +1,5 @@
+#!/bin/sh
+# Fails if the settings would end a login, turn off an option or lift a restriction.
 [ ! -e /etc/ssh/sshd_config.d/00-muster.conf ] || exit 0
 config=$({ sshd -G || sshd -T; } 2>/dev/null) || exit 0 # it isn't installed, or has never run
 set -f
@@ -8,11 +10,11 @@ for keyword in kbdinteractiveauthentication hostbasedauthentication gatewayports
   case " $OPTIONS " in *" $keyword "*) ;; *) lost="$lost the option $keyword,";; esac
 done
 # The settings take precedence over the existing configuration, even where that is stricter.
-restricts() { case " $OPTIONS " in *" $1 "*) ;; *) lost="$lost the restriction $1 $(value $1),";; esac; }
+restricts() { case " $OPTIONS " in *" $1 "*) ;; *) lost="$lost the restriction $1 $(value "$1"),";; esac; }
 case $(value permitrootlogin).$ROOT in no.no|forced*.no|forced*.forced*) ;; no.*|forced*) restricts permitrootlogin;; esac
 case $(value allowtcpforwarding).$FORWARDING in *.no) ;; no.*) restricts allowtcpforwarding;; esac
 case $PASSWORDS.$(value authenticationmethods) in false.*password*) lost="$lost the password in authenticationmethods,";; esac
-if [ $PASSWORDS = false ] && [ "$(value passwordauthentication)$(value kbdinteractiveauthentication)" != nono ] &&
+if [ "$PASSWORDS" = false ] && [ "$(value passwordauthentication)$(value kbdinteractiveauthentication)" != nono ] &&
   [ "$(value authorizedkeyscommand) $(value trustedusercakeys)" = "none none" ]; then
   while IFS=: read -r user _ uid _ _ home shell; do
     case $shell in */nologin|*/false|*/sync) continue;; esac

@@ -1,3 +1,5 @@
+#!/bin/sh
+# Fails if local accounts have a key or a password, but none of them could log in.
 [ -e /etc/ssh/sshd_config.d/00-muster.conf ] || exit 0 # uninstalled
 mkdir -p "$DIRECTORY"
 set -f
@@ -6,6 +8,7 @@ value() { printf '%s\n' "$config" | sed -n "s/^$1 //p"; }
 listed() {
   patterns=$(value "$1"); shift
   for pattern in $patterns; do
+    # shellcheck disable=SC2254 # it is a pattern
     for name; do case $name in ${pattern%%@*}) return 0;; esac; done
   done
   return 1
@@ -31,8 +34,10 @@ while IFS=: read -r user _ uid _ _ home shell; do
   [ "$(value passwordauthentication)$(value kbdinteractiveauthentication)" != nono ] || password=no
   [ "$uid" != 0 ] || case $(value permitrootlogin) in yes) ;; *-password) password=no;; *) continue;; esac
   [ $key$password != nono ] || continue
+  # shellcheck disable=SC2046 # id prints a list of words
   if listed denyusers "$user" || listed denygroups $(id -Gn "$user"); then continue; fi
   [ -z "$(value allowusers)" ] || listed allowusers "$user" || continue
+  # shellcheck disable=SC2046 # id prints a list of words
   [ -z "$(value allowgroups)" ] || listed allowgroups $(id -Gn "$user") || continue
   exit 0
 done < /etc/passwd

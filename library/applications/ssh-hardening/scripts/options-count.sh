@@ -1,3 +1,5 @@
+#!/bin/sh
+# Fails if sshd ignores one of the options.
 file=/etc/ssh/sshd_config.d/00-muster.conf
 [ -e $file ] || exit 0 # uninstalled
 mkdir -p "$DIRECTORY"
