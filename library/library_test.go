@@ -181,7 +181,8 @@ func TestConfigurationThatAReloadCanRefuseIsRisky(t *testing.T) {
 	for _, name := range []string{"haproxy", "nginx"} {
 		_, doc := get(t, name)
 		for _, file := range doc.Files {
-			if file.Name != "page" && file.Name != "interim-certificates" && file.Handled().Risky == nil {
+			isConfiguration := !slices.Contains([]string{"page", "interim-certificates", "validate"}, file.Name)
+			if isConfiguration && file.Handled().Risky == nil {
 				t.Errorf("the file %s of %s is not risky", file.Name, name)
 			}
 		}

@@ -169,6 +169,12 @@ files:
     notify: []
     verbatim: true
     source: scripts/interim-certificates.sh
+  - name: validate
+    path: /usr/local/lib/muster/nginx-validate
+    place: before-files
+    notify: []
+    verbatim: true
+    source: scripts/validate-config.sh
   - name: certificate
     when: "${nginx_certificate != ''}"
     path: /etc/nginx/certificate.pem
@@ -185,9 +191,7 @@ files:
     risky: {timeout: 120}
     validate:
       - sh
-      - -c
-      - {source: scripts/validate-config.sh}
-      - sh
+      - /usr/local/lib/muster/nginx-validate
       - "%s"
       - "${nginx_sites?filter(s -> !(s.root?? || s.proxy?? || s.redirect?? || s.content??))?map(s -> s.name)?join(' ')} "
     source: templates/nginx.conf.ftl

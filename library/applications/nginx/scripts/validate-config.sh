@@ -1,5 +1,5 @@
 #!/bin/sh
-# Checks the new configuration $1.
+# Managed by Muster. Checks the new configuration $1.
 
 # A summary of the error shows the last line, so the closing remark is dropped.
 out=$(nginx -qt -c "$1" 2>&1) || { echo "$out" | grep -v "test failed$" >&2; exit 1; }
