@@ -170,6 +170,8 @@ type Change struct {
 	Removals []Removal `json:"removals,omitempty"`
 	// Waits says which role on another host, or which returning application, the change waits for, or is empty.
 	Waits string `json:"waits,omitempty"`
+	// AwaitedRollout is the key of the rollout that Waits names, which restores an application in Removals, or is empty.
+	AwaitedRollout string `json:"awaitedRollout,omitempty"`
 	// Once has its commands with once.
 	Once []OnceCommand `json:"once,omitempty"`
 	// OtherRollouts has the keys of additional rollouts that wait for the change, because it was planned again for them.

@@ -15,7 +15,7 @@ func (c *Change) Key() string { return c.ID }
 // cluster and of the host. A finished change with a failed task is listed among the host's failed changes.
 func (c *Change) Ranges() []string {
 	r := []string{ChangesOf(c.HostID), ChangeNumbered(c.HostID, c.OrderNum)}
-	if !c.Done && c.Waits != "" {
+	if !c.Done && (c.Waits != "" || (c.Held && len(c.Removals) > 0)) {
 		r = append(r, WaitingChanges, WaitingChangesOf(c.OrgID))
 	}
 

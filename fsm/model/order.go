@@ -30,8 +30,8 @@ func LeavingHostsOf(orgID string) string { return "open/leaving/" + orgID }
 // OrderedRolesOf returns the range of an organization's roles that come after other roles.
 func OrderedRolesOf(orgID string) string { return "ordered/" + orgID }
 
-// WaitingChanges is the range of all open changes whose field Waits is set. It begins like OpenChanges, which
-// keeps it in memory.
+// WaitingChanges is the range of all open changes whose field Waits is set, and of the held changes with Removals, for
+// which the leader may have to set it. It begins like OpenChanges, which keeps it in memory.
 const WaitingChanges = "openwaiting"
 
 // WaitingChangesOf returns the range of the WaitingChanges in one organization.

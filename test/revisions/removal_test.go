@@ -109,6 +109,22 @@ func TestMissedRemovalRunsOnceItsRevertIsCanceled(t *testing.T) {
 	})
 }
 
+func TestHostThatWaitsForAPausedRevertIsNotUpdating(t *testing.T) {
+	afterMissedRemoval(t, func(s *shop) {
+		back := s.hold(apply(assignToWeb("web")))
+		s.reconnectAll()
+		for _, m := range []*machine{s.p2, s.p3} {
+			host := list[model.HostSummary](s.cluster, org+"/hosts?q=name:"+m.name)[0]
+			if host.Status != model.StatusNotApplied || !strings.Contains(host.Reason, back) {
+				s.t.Errorf("%s is %s (%s), but waits for the paused rollout %s", m.name, host.Status, host.Reason, back)
+			}
+		}
+
+		s.do(control(back, "resume"))
+		s.expectKept(s.p2, s.p3)
+	})
+}
+
 func TestApplyFinishesAMissedRemovalAfterMusterRevertIsCanceled(t *testing.T) {
 	afterMissedRemoval(t, func(s *shop) {
 		back := s.hold(s.lastRevert())

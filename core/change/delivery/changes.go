@@ -115,7 +115,7 @@ func storeDraft(tx *state.Tx, host *model.HostRow, change *model.Change, draft p
 	change.Removals = draft.Removals
 	change.Warnings = draft.Warnings
 	change.Conflict = draft.Conflict
-	change.Waits = initialWait(tx.Untracked(), host, change)
+	wait{reason: initialWait(tx.Untracked(), host, change)}.markOn(change)
 	change.Once = agents.OnceCommands(tx, host, draft.Tasks)
 	if err := state.Put(tx, counter); err != nil {
 		return err

@@ -244,6 +244,25 @@ func ReturnReason(rollouts []string) string {
 	return "waits for rollout " + rollouts[0] + ", which restores an application that the host was about to uninstall"
 }
 
+// returnWait returns the wait for one of a change's AwaitedReturns. It prefers a rollout that is paused or stopped,
+// because the change then needs a person, whatever the others do.
+func returnWait(r state.Reader, change *model.Change) wait {
+	rollouts := returnsAwaitedBy(r, change)
+	if len(rollouts) == 0 {
+		return wait{}
+	}
+
+	halted := slicesx.Filter(rollouts, func(id string) bool {
+		ro, ok := state.Get[model.RolloutRow](r, model.RolloutKey(change.OrgID, id))
+		return ok && ro.HaltIn(r.Epoch()) != ""
+	})
+	if len(halted) > 0 {
+		rollouts = halted
+	}
+
+	return wait{reason: ReturnReason(rollouts), rollout: model.RolloutKey(change.OrgID, rollouts[0])}
+}
+
 // holdForReturns marks a host's first change as waiting if it has AwaitedReturns. EndWaits removes the mark.
 func holdForReturns(tx *state.Tx, hostID string) error {
 	first := agents.FirstOpen(tx, hostID)
@@ -251,12 +270,12 @@ func holdForReturns(tx *state.Tx, hostID string) error {
 		return nil
 	}
 
-	reason := ReturnReason(returnsAwaitedBy(tx, first))
-	if reason == "" {
+	w := returnWait(tx, first)
+	if w.reason == "" {
 		return nil
 	}
 
 	change, _ := state.Edit[model.Change](tx, first.ID) // it was just read
-	change.Waits = reason
+	w.markOn(change)
 	return state.Put(tx, change)
 }

@@ -18,6 +18,17 @@ import (
 // maxEndedWaits is how many waiting changes one commit updates.
 const maxEndedWaits = 100
 
+// wait is what an unsent change is waiting for. The zero value stands for nothing.
+type wait struct {
+	reason  string
+	rollout string // see model.Change.AwaitedRollout
+}
+
+func (w wait) markOn(change *model.Change) {
+	change.Waits = w.reason
+	change.AwaitedRollout = w.rollout
+}
+
 // neededRoles returns the roles that must work on another host before a host installs some applications.
 func neededRoles(r state.Reader, host *model.HostRow, appIDs []string) []*model.RoleRow {
 	view := revision.ViewOf(r, host.ID)
@@ -117,12 +128,24 @@ func (o *Roster) missingRoles(host *model.HostRow, change *model.Change) []*mode
 	})
 }
 
-// waitReason returns what a waiting change still waits for, or "". Hosts that would wait for each other do not wait.
-func (o *Roster) waitReason(change *model.Change) string {
-	if reason := ReturnReason(returnsAwaitedBy(o.r, change)); reason != "" {
-		return reason
+// waitOf returns what one of the model.WaitingChanges has to wait for now.
+func (o *Roster) waitOf(change *model.Change) wait {
+	// A removal that is held for a wave never reaches NextOrder, so it gets its mark here. That only serves the host's
+	// status, and isn't worth its cost for the hosts that are offline.
+	isMarked := change.Waits != ""
+	if !isMarked && IsUnreachable(o.r, change.HostID) {
+		return wait{}
 	}
 
+	if w := returnWait(o.r, change); w.reason != "" || !isMarked {
+		return w
+	}
+
+	return wait{reason: o.missingRoleReason(change)}
+}
+
+// missingRoleReason returns which role a change still waits for, or "". Hosts that would wait for each other don't wait.
+func (o *Roster) missingRoleReason(change *model.Change) string {
 	host, ok := state.Get[model.HostRow](o.r, change.HostID)
 	if !ok || host.Observed { // an observed host installs nothing
 		return ""
@@ -180,20 +203,20 @@ func EndWaits(ctx context.Context, store Store, view *state.View, orgID string) 
 	}
 
 	roster := NewRoster(view, orgID)
-	reasons := map[string]string{} // by change ID
+	updates := map[string]wait{} // by change ID
 	for _, change := range waiting {
-		if reason := roster.waitReason(change); reason != change.Waits && len(reasons) < maxEndedWaits {
-			reasons[change.ID] = reason
+		if w := roster.waitOf(change); w.reason != change.Waits && len(updates) < maxEndedWaits {
+			updates[change.ID] = w
 		}
 	}
 
-	if len(reasons) == 0 {
+	if len(updates) == 0 {
 		return false, nil
 	}
 
 	return true, store.Update(ctx, func(tx *state.Tx) error {
 		tx.SetActor("")
-		for id, reason := range reasons {
+		for id, w := range updates {
 			// The change may have been planned again, and then need other roles.
 			decided, _ := state.VersionOf[model.Change](view, id)
 			if current, ok := state.VersionOf[model.Change](tx, id); !ok || current != decided {
@@ -201,7 +224,7 @@ func EndWaits(ctx context.Context, store Store, view *state.View, orgID string) 
 			}
 
 			change, _ := state.Edit[model.Change](tx, id)
-			change.Waits = reason
+			w.markOn(change)
 			if err := state.Put(tx, change); err != nil {
 				return err
 			}
@@ -219,7 +242,7 @@ func stopWaiting(tx *state.Tx, hostID string) error {
 		}
 
 		change, _ := state.Edit[model.Change](tx, waiting.ID)
-		change.Waits = ""
+		wait{}.markOn(change)
 		if err := state.Put(tx, change); err != nil {
 			return err
 		}

@@ -75,8 +75,8 @@ func (u Runner) Run(ctx context.Context) error {
 	return nil
 }
 
-// busyOrganizations returns the sorted IDs of the organizations with an active rollout or a change that waits for a
-// role.
+// busyOrganizations returns the sorted IDs of the organizations with an active rollout or one of the
+// model.WaitingChanges.
 func busyOrganizations(r state.Reader) (ids []string) {
 	for _, key := range state.Keys[model.RolloutRow](r, model.ActiveRollouts) {
 		ids = append(ids, path.Dir(key))

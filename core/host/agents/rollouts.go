@@ -21,11 +21,30 @@ func WithheldReason(r state.Reader, c *model.Change) string {
 		return h.Pause.String()
 	}
 
+	// No wave takes such a change, so naming its wave would mislead.
+	if halt := AwaitedHalt(r, c); halt != "" {
+		return c.Waits + "; that rollout is " + string(halt)
+	}
+
 	if why := HeldBackReason(r, c); why != "" || c.Order != "" {
 		return why
 	}
 
 	return cmp.Or(c.Waits, OnceWaitReason(r, c.HostID, c.Once))
+}
+
+// AwaitedHalt returns whether the AwaitedRollout of a change is paused or stopped, or "" if it is neither.
+func AwaitedHalt(r state.Reader, c *model.Change) model.RolloutState {
+	if c.AwaitedRollout == "" {
+		return ""
+	}
+
+	ro, ok := state.Get[model.RolloutRow](r, c.AwaitedRollout)
+	if !ok || ro.Outcome != "" {
+		return ""
+	}
+
+	return ro.HaltIn(r.Epoch())
 }
 
 // HeldBackReason returns why a change's rollouts have not released it yet, or "".

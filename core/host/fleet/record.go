@@ -377,7 +377,7 @@ func (rec *record) readProgress(r state.Reader) (since time.Time, isHalted bool)
 	if c := agents.FirstOpen(r, rec.base.UUID); c != nil {
 		rec.base.Reason = cmp.Or(currentStep(r, c), agents.ChangeWaitReason(r, nil, c))
 		rec.rollout = c.Rollout
-		return c.Created, c.Order == "" && agents.HaltedHolder(r, c, nil) != nil
+		return c.Created, c.Order == "" && (agents.HaltedHolder(r, c, nil) != nil || agents.AwaitedHalt(r, c) != "")
 	}
 
 	ro := document.AwaitedRollout(r, rec.base.UUID)
