@@ -28,9 +28,10 @@ func TestDeletingAFailedChangeDoesNotSkipItsMigration(t *testing.T) {
 	s.expectNever("reload-app", a1)
 }
 
-func TestEditThatIsQueuedBehindAFailingMigrationDoesNotRepeatIt(t *testing.T) {
-	s, a1, _, _ := newStack(t)
-	s.start(set(org, "x", bad))
+// startOn starts an edit, and returns once a1 has the order for it. The agent has not begun yet.
+func (s *shop) startOn(a1 *machine, edit request) {
+	s.t.Helper()
+	s.start(edit)
 	for range 5 {
 		s.lead()
 		for _, m := range s.machines {
@@ -42,12 +43,46 @@ func TestEditThatIsQueuedBehindAFailingMigrationDoesNotRepeatIt(t *testing.T) {
 
 	s.dispatch(a1)
 	if order, _ := s.openOrder(a1); order == "" {
-		t.Fatal("a1 has no order")
+		s.t.Fatal("a1 has no order")
 	}
+}
 
+func TestEditThatIsQueuedBehindAFailingMigrationNeitherRepeatsNorPassesIt(t *testing.T) {
+	s, a1, _, _ := newStack(t)
+	s.startOn(a1, set(org, "x", bad))
 	s.do(set(a1.path(), "v", "v2"))
+	s.do(apply())
 	s.expectMigrations("a1: migrate bad")
+	s.expectNever("reload-app", a1)
+	s.expectFile("app", "A1 v1 z1", a1)
 	s.expectStatus(a1, model.SyncNotApplied)
+
+	s.do(set(org, "x", "x2"))
+	s.expectOrder("a1: migrate x2", "a1: run reload-app")
+	s.expectFile("app", "A1 v2 z1", a1)
+	s.expectStatus(a1, model.InSync)
+}
+
+func TestRetryOfAMigrationDeliversTheEditThatWasQueuedBehindIt(t *testing.T) {
+	s, a1, _, _ := newStack(t)
+	a1.interrupts = true
+	s.startOn(a1, set(org, "x", "x2"))
+	s.do(set(a1.path(), "v", "v2"))
+	a1.interrupts = false
+	s.expectNever("reload-app", a1)
+
+	s.do(request{"PUT", s.failedChange(a1) + "/_retry?skip_interrupted=true", nil})
+	s.expectMigrations("a1: migrate x2")
+	s.expectFile("app", "A1 v2 z1", a1)
+	s.expectStatus(a1, model.InSync)
+}
+
+func TestCorrectionThatIsQueuedBehindAFailingMigrationFinishesTheRelease(t *testing.T) {
+	s, a1, _, _ := newStack(t)
+	s.startOn(a1, site(set(org, "x", bad), setTemplate("app", "A2")))
+	s.do(set(a1.path(), "x", "x2"))
+	s.expectOrder("a1: migrate x2", "a1: run reload-app")
+	s.expectStatus(a1, model.InSync)
 }
 
 func TestMigrationOfACanceledRevisionDoesNotRun(t *testing.T) {

@@ -68,7 +68,32 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		return nil, false, err
 	}
 
+	if err := blockBehindOnce(tx, hostID); err != nil {
+		return nil, false, err
+	}
+
 	return agents.NextOrder(tx, hostID, id, term, ttl)
+}
+
+// blockBehindOnce applies plan.BlockBehindOnce to the change that a host is about to be sent. The change fails instead
+// of waiting, because the retry that a person asks for is queued behind it.
+func blockBehindOnce(tx *state.Tx, hostID string) error {
+	r := tx.Untracked()
+	if !state.Any[model.Change](r, model.FailedChangesOf(hostID)) {
+		return nil
+	}
+
+	first := nextToReplan(r, hostID)
+	if first == nil || agents.WithheldReason(r, first) != "" {
+		return nil
+	}
+
+	change, _ := agents.EditChange(tx, first.ID) // it was just read
+	if !plan.BlockBehindOnce(revision.ViewOf(r, hostID), change) {
+		return nil
+	}
+
+	return agents.CreateChange(tx, change)
 }
 
 // disagreesWithFailedWork reports whether an unsent change would be different if it were planned with what is now known

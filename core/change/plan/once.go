@@ -2,11 +2,15 @@ package plan
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
+	"slices"
 
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // OnceDigest identifies what the command with once in a task does. It doesn't depend on the value of any secret.
@@ -62,4 +66,40 @@ func (p *planner) onceInputs(command *model.Entry) string {
 	}
 
 	return commandDigest(model.ToJSON(want))
+}
+
+// awaitsOnceDecision reports whether a change has failed in a command with once that only a person may run again, and
+// that the view still declares with the same text.
+func awaitsOnceDecision(view revision.View, failed *model.Change) bool {
+	run := FailedTask(failed)
+	if !run.Once || DecisionReason(view, failed) == "" {
+		return false
+	}
+
+	declared := OnceDigest(DeclaredTask(view, run))
+	return slices.ContainsFunc(failed.Once, func(command model.OnceCommand) bool {
+		return command.AppID == run.AppID && command.Name == run.Origin.Name && command.Digest == declared
+	})
+}
+
+// BlockBehindOnce makes an unsent change fail at the first task of each application whose command with once awaits a
+// decision, and reports whether there is one. Its tasks would otherwise start code whose migration has not run. The
+// change must be the caller's own copy, with its tasks.
+func BlockBehindOnce(view revision.View, change *model.Change) (isBlocked bool) {
+	for _, failed := range UnresolvedChanges(view, change.HostID) {
+		run := FailedTask(failed)
+		i := slices.IndexFunc(change.Tasks, func(task model.Task) bool { return task.AppID == run.AppID })
+		if i < 0 || slices.Contains(change.Retries, failed.ID) || !awaitsOnceDecision(view, failed) {
+			continue
+		}
+
+		change.Tasks[i].Fail = fmt.Sprintf("not applied, because it needs the command %s from change %d: %s",
+			run.Origin.Name, failed.OrderNum, DecisionReason(view, failed))
+
+		// A skipped run would take the place of the failed one, and nobody would be asked to decide any more.
+		change.Once = slicesx.Filter(change.Once, func(c model.OnceCommand) bool { return c.AppID != run.AppID })
+		isBlocked = true
+	}
+
+	return isBlocked
 }

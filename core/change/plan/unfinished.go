@@ -98,7 +98,7 @@ func OverlooksFailure(view revision.View, host *model.HostRow, change *model.Cha
 		isNews := !failed.Ended.Before(change.Created) && !slices.Contains(change.Retries, failed.ID)
 
 		// An edit that was written before a command with once failed must not make that command run again.
-		return isNews && DecisionReason(view, failed) == "" && t.takesOver(failed, edited, unfinishedWork{})
+		return isNews && !awaitsOnceDecision(view, failed) && t.takesOver(failed, edited, unfinishedWork{})
 	})
 }
 
