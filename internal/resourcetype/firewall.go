@@ -24,7 +24,7 @@ type Firewall struct {
 	// Order is a number from 0 to 1000. Sets with lower numbers come first. The default is 500.
 	Order *int `json:"order,omitempty"`
 	// Rules is the list of rules. The first rule that matches decides.
-	Rules []FirewallRule `json:"rules,omitempty"`
+	Rules []FirewallRule `json:"rules,omitzero"`
 	// Policy is what happens if no rule of any set matches. The default is accept.
 	Policy *FirewallPolicy `json:"policy,omitempty"`
 }
@@ -45,12 +45,12 @@ type FirewallRule struct {
 	// Protocol is the protocol, where icmp includes ICMPv6. The default is tcp if there are ports, and otherwise all
 	// protocols.
 	Protocol string `json:"protocol,omitempty" enum:"tcp,udp,sctp,icmp,gre,esp,ah,vrrp"`
-	// Ports is a list of destination ports: numbers, or strings such as "8000-8100".
-	Ports []any `json:"ports,omitempty"`
-	// Sources is a list of IPv4 or IPv6 addresses or networks.
-	Sources []string `json:"sources,omitempty"`
-	// Destinations is a list of IPv4 or IPv6 addresses or networks.
-	Destinations []string `json:"destinations,omitempty"`
+	// Ports is a list of destination ports: numbers, or strings such as "8000-8100". An empty list matches nothing.
+	Ports []any `json:"ports,omitzero"`
+	// Sources is a list of IPv4 or IPv6 addresses or networks. An empty list matches nothing.
+	Sources []string `json:"sources,omitzero"`
+	// Destinations is a list of IPv4 or IPv6 addresses or networks. An empty list matches nothing.
+	Destinations []string `json:"destinations,omitzero"`
 	// Interface is the interface on which packets arrive or, for output, leave. It may end in *.
 	Interface string `json:"interface,omitempty"`
 }
@@ -77,7 +77,7 @@ func (f *Firewall) Validate(id string) error {
 	case len(f.Rules) > maxFirewallRules:
 		return about("rules").errorf(
 			"rules has more than %d entries: list several ports or addresses in one rule", maxFirewallRules)
-	case len(f.Rules) == 0 && f.Policy == nil && f.Ensure != "absent":
+	case f.Rules == nil && f.Policy == nil && f.Ensure != "absent":
 		return about("rules", "policy").errorf("rules and policy are missing: specify at least one of them")
 	}
 
@@ -90,13 +90,18 @@ func (f *Firewall) Validate(id string) error {
 	return nil
 }
 
-// validate returns an error if the rule is malformed or could never match a packet. An omitted list matches everything,
-// so an empty list is rejected as ambiguous.
+// HasEmptyList reports whether the rule matches nothing because one of its lists is empty. An omitted list matches
+// everything instead, so every encoding of a rule must keep the two apart.
+func (r FirewallRule) HasEmptyList() bool {
+	hasNoPorts := r.Ports != nil && len(r.Ports) == 0
+	hasNoSources := r.Sources != nil && len(r.Sources) == 0
+	hasNoDestinations := r.Destinations != nil && len(r.Destinations) == 0
+	return hasNoPorts || hasNoSources || hasNoDestinations
+}
+
+// validate returns an error if the rule is malformed or contradicts itself.
 func (r FirewallRule) validate() error {
 	switch {
-	case r.Ports != nil && len(r.Ports) == 0, r.Sources != nil && len(r.Sources) == 0,
-		r.Destinations != nil && len(r.Destinations) == 0:
-		return errors.New("ports, sources and destinations cannot be empty lists: omit them to match everything")
 	case r.Ports != nil && !slices.Contains([]string{"", "tcp", "udp", "sctp"}, r.Protocol):
 		return errors.New("ports need the protocol tcp, udp or sctp")
 	case !regexp.MustCompile(`^(\w[\w.-]*\*?)?$`).MatchString(r.Interface) || len(r.Interface) > 15:
@@ -120,7 +125,7 @@ func (r FirewallRule) validate() error {
 	}
 
 	sharesVersion := (from4 != nil && to4 != nil) || (from6 != nil && to6 != nil)
-	if r.Sources != nil && r.Destinations != nil && !sharesVersion {
+	if len(r.Sources) > 0 && len(r.Destinations) > 0 && !sharesVersion {
 		return errors.New("sources and destinations have no IP version in common, so no packet can match")
 	}
 

@@ -13,8 +13,9 @@ type SSHKeys struct {
 	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
 	// User is the user whose ~/.ssh/authorized_keys contains the keys.
 	User string `json:"user" id:"true"`
-	// Keys is a list of lines for that file, each with optional options, a type, a key and an optional comment.
-	Keys []string `json:"keys,omitempty"`
+	// Keys is a list of lines for that file, each with optional options, a type, a key and an optional comment. An
+	// empty list authorizes nobody.
+	Keys []string `json:"keys,omitzero"`
 	// Exclusive is whether to remove the keys that no resource lists.
 	Exclusive bool `json:"exclusive,omitempty" id:"true"`
 }
@@ -43,7 +44,7 @@ func (s *SSHKeys) ID(name string) string {
 func (s *SSHKeys) Validate(string) error {
 	if removeAll := s.Exclusive && s.Ensure == "absent"; removeAll && len(s.Keys) > 0 {
 		return about("exclusive", "keys").errorf("an exclusive set that is absent removes all keys: omit keys or exclusive")
-	} else if !removeAll && len(s.Keys) == 0 {
+	} else if !removeAll && s.Keys == nil {
 		return about("keys").errorf("keys is missing: specify at least one public key")
 	}
 

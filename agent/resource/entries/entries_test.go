@@ -150,6 +150,15 @@ func TestChangedAttributeLeavesNothingBehind(t *testing.T) {
 	}
 }
 
+func TestEmptyKeysAuthorizeNobody(t *testing.T) {
+	r := newRig(t, "# a\n"+keyB+"\n")
+	r.Install(t, "sshkeys", "x", `{"user":"app","keys":["`+keyA+`"]}`)
+	r.Install(t, "sshkeys", "x", `{"user":"app","keys":[]}`)
+	r.expect(t, "# a\n"+keyB+"\n")
+	r.Install(t, "sshkeys", "y", `{"user":"app","exclusive":true,"keys":[]}`)
+	r.expect(t, "# a\n")
+}
+
 func TestKeyStaysWhileAnyResourceStatesIt(t *testing.T) {
 	r := newRig(t, "")
 	want := `{"user":"app","keys":["` + keyA + `"]}`

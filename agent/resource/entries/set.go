@@ -177,7 +177,7 @@ func (s *lineSet) compare(differs func(d *resource.Diff, old []string)) (old []s
 		d = textfile.Presence(resource.Absent, len(old) > 0)
 	case len(old) > 0 && !slices.Equal(old, s.rewrite(old)):
 		differs(&d, old)
-	case len(old) == 0 || slices.ContainsFunc(s.declared, unclaimed):
+	case (len(old) == 0 && len(s.declared) > 0) || slices.ContainsFunc(s.declared, unclaimed):
 		d = textfile.Presence(resource.Present, false)
 	}
 

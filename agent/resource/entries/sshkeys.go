@@ -165,7 +165,7 @@ func (k sshKeys) Plan(ctx context.Context, id string, want *resourcetype.SSHKeys
 
 	var modes map[string]uint32
 	var obstacle error
-	if !set.absent {
+	if !set.absent && len(want.Keys) > 0 {
 		modes, obstacle, err = k.checkAccess(set.part.Path, set.part.Owner)
 		if err != nil {
 			return resource.Diff{}, nil, err
@@ -196,7 +196,7 @@ func (k sshKeys) write(ctx context.Context, s *lineSet, old []string, modes map[
 		}
 	}
 
-	if len(old) == 0 {
+	if len(old) == 0 && len(s.declared) > 0 {
 		if err := k.createDirectory(s.part.Owner); err != nil {
 			return err
 		}

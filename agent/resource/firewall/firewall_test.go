@@ -1,6 +1,7 @@
 package firewall
 
 import (
+	"strings"
 	"testing"
 )
 
@@ -13,4 +14,19 @@ func FuzzScript(f *testing.F) {
 			t.Errorf("%s became %s", script, again)
 		}
 	})
+}
+
+func TestRuleWithAnEmptyListMatchesNothing(t *testing.T) {
+	for _, attribute := range []string{"ports", "sources", "destinations"} {
+		script := setsPrefix + `{"a":{"rules":[{"action":"accept","interface":"closed","` + attribute + `":[]},` +
+			`{"action":"accept","interface":"open"}]}}`
+
+		// The second script is made from the rules that the first one has stored.
+		for range 2 {
+			script = parseScript(script).script()
+			if strings.Contains(script, `iifname "closed"`) || !strings.Contains(script, `iifname "open"`) {
+				t.Fatalf("with empty %s, the script is:\n%s", attribute, script)
+			}
+		}
+	}
 }

@@ -64,7 +64,6 @@ func TestFirewallInGuest(t *testing.T) {
 			`{"policy":{"input":"deny"}}`: "accept, drop, reject",
 			`{"rules":[{"ports":[1]}]}`:   "action",
 			`{"rules":[{"action":"drop","ports":["9-1"]}]}`:                                "entry 1 of ports",
-			`{"rules":[{"action":"accept","sources":[]}]}`:                                 "empty lists",
 			`{"rules":[{"action":"drop","ports":[1],"protocol":"icmp"}]}`:                  "need the protocol",
 			`{"rules":[{"action":"drop","interface":"a\"\nflush"}]}`:                       "interface must",
 			`{"rules":[{"action":"drop","sources":["example.com"]}]}`:                      "entry 1 must be an address",

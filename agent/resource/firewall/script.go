@@ -119,6 +119,10 @@ func (all sets) chain(direction string) []string {
 //
 // The rule was validated when it was decoded, so errors from parsing its ports and networks are ignored.
 func render(r resourcetype.FirewallRule) (lines []string) {
+	if r.HasEmptyList() {
+		return nil
+	}
+
 	var device, protocol string
 	if r.Interface != "" {
 		device = `iifname "` + r.Interface + `" `

@@ -106,7 +106,7 @@ func TestBalancerFollowsItsBackendsInFewChangesAndNotTheirAgents(t *testing.T) {
 	}
 }
 
-func TestEmptyListOfHostsReleasesNothing(t *testing.T) {
+func TestLastMemberOfAListLosesItsResources(t *testing.T) {
 	for name, fields := range map[string]string{
 		"each":   `"files": [{"name": "f", "each": "${backends}", "path": "/etc/${item.name}", "content": "x"}]`,
 		"when":   `"packages": [{"name": "lb", "when": "${backends?has_content}"}]`,
@@ -117,34 +117,25 @@ func TestEmptyListOfHostsReleasesNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newListSite(t, fields)
 			lb := s.IDs["h00"]
-			expect := func(when string, releases, fails bool) {
+			expect := func(when string, releases bool) {
 				t.Helper()
 				if steps := s.Steps(lb); strings.Contains(steps, "release") != releases ||
-					strings.Contains(steps, "FAIL") != fails {
+					strings.Contains(steps, "FAIL") {
 					t.Fatalf("%s, the host gets: %s", when, steps)
 				}
 			}
 
 			s.Do(s.Install(lb, "lb"))
-			expect("before the first backend", false, false)
+			expect("before the first backend", false)
 			s.enroll("web1", "192.0.2.1")
 			s.pass(7)
-			s.Order(lb, model.NewID())
-			s.Do(s.list("label.role:none"))
-			expect("while the first change is open", false, true)
-			s.Do(s.list("role:web"))
 			s.Settle()
 			s.Do(s.label("web1", ""))
 			s.pass(7)
-			expect("without the last backend", false, true)
-			s.Finish(lb, 0)
-			s.Do(func(tx *state.Tx) error {
-				return coretest.Err(orchestrate.UpdateContext(tx, s.Org, lb, "lb", []byte("{}"), delivery.Trigger{Force: true}))
-			})
-			expect("when all is applied again", false, true)
-			s.Finish(lb, 0)
-			s.Do(s.PutSetting(s.Owner(model.LevelEnvironment, s.Env), "backends", "[]"))
-			expect("after a person has written []", name != "ensure", false)
+			expect("without the last backend", name != "ensure")
+			if s.Steps(lb) == "" {
+				t.Error("the host gets no change")
+			}
 		})
 	}
 }

@@ -374,8 +374,8 @@ func (o *Roster) readersOf(list *hostList, environment, rollout string) (progres
 			return UnlistingFailed // the rollout that waits here may have the correction for the stopped one
 		case first != nil:
 			progress = max(progress, UnlistingBusy)
-		case isEmpty:
-			// A host refuses an empty list if that would remove a resource, and there is no other host to fail over to.
+		case isEmpty && rollout == "":
+			// An apply is destroying the last member's machine, perhaps to rebuild it. There is no other host to fail over to.
 		case isInRollout && row.State != model.RolloutSucceeded && row.State != model.RolloutSkipped:
 			// Its own turn may be what repairs it.
 		case hasFailedIn(o.r, id, appIDs):

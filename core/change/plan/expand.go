@@ -296,16 +296,12 @@ func Expansion(r revision.View, installation *model.InstallationRow) (*model.App
 	return checkExpansion(r, host, expanded, chain)
 }
 
-// checkExpansion completes Expansion with the checks that depend on the host's other applications and on its machine.
+// checkExpansion completes Expansion with the checks that depend on the host's other applications.
 func checkExpansion(
 	r revision.View, host *model.HostRow, expanded *model.ApplicationRow, chain resolve.Chain,
 ) (*model.ApplicationRow, error) {
 	app := chain.Application()
 	if err := checkFollowers(r, host, expanded); err != nil {
-		return app.Unexpanded(), err
-	}
-
-	if err := checkEmptyLists(r, host, app, expanded, chain); err != nil {
 		return app.Unexpanded(), err
 	}
 
@@ -514,7 +510,7 @@ func (c *compiled) expand(
 
 	checker := newChecker(renderer.budget)
 	for i, p := range app.Document.Parameters {
-		if err := c.checkValue(checker, i, p.Key, vars); err != nil {
+		if err := c.checkValue(renderer, checker, i, p.Key, vars); err != nil {
 			return nil, err
 		}
 	}
@@ -562,13 +558,14 @@ func (re *Renderer) fieldEvaluator() model.Evaluator {
 }
 
 // checkValue returns an error if the value of the parameter at index does not match its schema.
-func (c *compiled) checkValue(checker *jsonschema.Checker, index int, key string, vars variables) error {
+func (c *compiled) checkValue(re *Renderer, checker *jsonschema.Checker, index int, key string, vars variables) error {
 	schema := c.schemas[key]
 	if schema == nil {
 		return nil
 	}
 
 	if err := checker.CheckMasked(schema, vars[key], c.maskOf(key, vars)); err != nil {
+		err = re.blameEmptyList(map[string]bool{key: true}, err)
 		return &model.ExpansionError{
 			Part:      "parameter " + key,
 			Parameter: key,

@@ -78,7 +78,7 @@ func (p *planner) expandPartly() (*model.ApplicationRow, []*model.ExpansionError
 
 	checker := newChecker(renderer.budget)
 	for i, param := range app.Document.Parameters {
-		add(renderer.compiled.checkValue(checker, i, param.Key, vars))
+		add(renderer.compiled.checkValue(renderer, checker, i, param.Key, vars))
 	}
 
 	expanded, ofParts := app.ExpandPartly(renderer.fieldEvaluator())

@@ -1,7 +1,7 @@
 package plan
 
 import (
-	"bytes"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -28,76 +28,34 @@ func MissingSecrets(r revision.View, installation *model.InstallationRow) []mode
 	})
 }
 
-// checkEmptyLists keeps a host list (a setting that Muster fills with the hosts matching a selector) from removing
-// resources by becoming empty. It returns an Invalid error if a field of the application reads such an empty list, and
-// the machine has or will get a resource of the application that expanded, the application as evaluated for the host,
-// lacks or declares absent.
-//
-// The error makes the expansion fail, which stops every kind of plan until the list has a host again.
-func checkEmptyLists(
-	r state.Reader, host *model.HostRow, app, expanded *model.ApplicationRow, chain resolve.Chain,
-) error {
-	key := decidingEmptyList(r, app, chain)
-	if key == "" {
+// EmptyListText is part of the error of every template or parameter that has failed with an empty host list.
+const EmptyListText = "has no members"
+
+// noteEmptyList remembers a setting that is or contains an empty host list, unless see hides it. see may be nil.
+func (re *Renderer) noteEmptyList(setting resolve.Effective, see resolve.See) {
+	list := setting.EmptyList()
+	if list == "" || (see != nil && !see.Owners(setting)) {
+		return
+	}
+
+	if re.emptyLists == nil {
+		re.emptyLists = map[string]string{}
+	}
+
+	re.emptyLists[setting.Key] = list
+}
+
+// blameEmptyList adds the likely cause to an error, if one of the variables that were read has an empty host list.
+func (re *Renderer) blameEmptyList(read map[string]bool, err error) error {
+	if err == nil {
 		return nil
 	}
 
-	// Work out what the machine has once its open changes have run.
-	onMachine := map[resourceKey]*model.Task{}
-	maps.Copy(onMachine, appliedTo(r, host.ID))
-	maps.DeleteFunc(onMachine, func(_ resourceKey, task *model.Task) bool { return isStray(task) }) // they stay anyway
-	changes := slices.Concat(state.List[model.Change](r, model.FailedChangesOf(host.ID)),
-		state.List[model.Change](r, model.OpenChangesOf(host.ID)))
-	slices.SortFunc(changes, func(a, b *model.Change) int { return a.OrderNum - b.OrderNum })
-	for _, change := range changes {
-		tasks := lookup.WithTasks(r, change).Tasks
-		for i := range tasks {
-			switch task := &tasks[i]; {
-			case !task.ManagesResource() || task.Action != "" || (change.Done && task.Status() != model.TaskOK):
-			case task.KeepsResource():
-				onMachine[keyOfTask(task)] = task
-			case !change.Done:
-				delete(onMachine, keyOfTask(task))
-			}
+	for _, key := range slices.Sorted(maps.Keys(re.emptyLists)) {
+		if read[key] {
+			return fmt.Errorf("%w (the host list %q %s)", err, re.emptyLists[key], EmptyListText)
 		}
 	}
 
-	stays := map[resourceKey]bool{}
-	for _, res := range expanded.Document.Resources() {
-		_, want := res.Apply()
-		stays[resourceKey{res.Ref().Type, res.Ref().Key}] = want["ensure"] != model.Absent
-	}
-
-	for _, task := range inOrderOfRun(onMachine) {
-		if task.AppID == app.ID && !stays[keyOfTask(task)] && !bytes.Contains(task.Want, []byte(`"ensure":"absent"`)) {
-			return model.Errorf(model.Invalid, "application %s on %s: the list of hosts %q is empty, which must not remove %s: "+
-				"wait for a host, or set the value [] to accept that",
-				app.Name, host.Name, key, ResourceTitle(task.Type, task.Resource))
-		}
-	}
-
-	return nil
-}
-
-// decidingEmptyList returns the alphabetically first key whose value is an empty list of hosts that a field of the
-// application may read, or "". The chain must come from ListedChain.
-func decidingEmptyList(r state.Reader, app *model.ApplicationRow, chain resolve.Chain) (first string) {
-	for _, s := range chain.Listed {
-		mayHaveList := s.Hosts != "" || s.Link != "" || len(s.References) > 0
-		key := s.BaseKey()
-		if !mayHaveList || (first != "" && key >= first) {
-			continue
-		}
-
-		// Expanding references can be expensive, so first make sure that the key matters.
-		if !slices.ContainsFunc(withDependents(r, app, []string{key}), compile(r, app).fields.Reads) {
-			continue
-		}
-
-		if e, _ := chain.Get(r, key); e.HasEmptyList() {
-			first = key
-		}
-	}
-
-	return first
+	return err
 }

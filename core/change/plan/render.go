@@ -43,6 +43,7 @@ type Renderer struct {
 	read      []model.Source  // sources of all settings that renderings have read
 
 	withheld      map[string]model.SecretRef // the secrets that don't reach the host, by key
+	emptyLists    map[string]string          // the keys of empty host lists, by the keys that contain them
 	unresolved    map[string]error           // why references have no value, by key
 	parts         map[string][]model.Source  // additional origins of the settings with references, by key
 	readVariables freemarker.Uses            // the variables that renderings have read so far
@@ -102,6 +103,7 @@ func resolveChain(r state.Reader, orgID string, chain resolve.Chain, see resolve
 			continue
 		}
 
+		renderer.noteEmptyList(setting, see)
 		setting, isHidden := chain.Blindfolded(r, setting)
 		if isHidden && renderer.see == nil {
 			// This tells load that a default may fail only because it has read a mask.

@@ -30,6 +30,7 @@ func (re *Renderer) noteUnresolved(setting resolve.Effective) {
 
 // checkResolved returns a template's error err, unless the template has read a reference without a value.
 func (re *Renderer) checkResolved(read freemarker.Uses, err error) error {
+	err = re.blameEmptyList(read.Names, err)
 	if len(re.unresolved) == 0 {
 		return err
 	}
@@ -49,13 +50,18 @@ func (re *Renderer) checkResolved(read freemarker.Uses, err error) error {
 }
 
 // withUnresolved returns the variables together with the reasons why references have no value. Reading such a reference
-// fails, so it must not share a cached result with a key that is merely not set.
+// fails, so it must not share a cached result with a key that is merely not set. Likewise, an empty host list
+// leads to other errors than a literal [].
 func (re *Renderer) withUnresolved(vars variables) variables {
-	if len(re.unresolved) == 0 {
+	if len(re.unresolved)+len(re.emptyLists) == 0 {
 		return vars
 	}
 
 	vars = maps.Clone(vars)
+	for key, list := range re.emptyLists {
+		vars[key] = slices.Concat(vars[key], []byte(" with the empty list "+list))
+	}
+
 	for key, problem := range re.unresolved {
 		vars[key] = json.RawMessage("unresolved " + problem.Error())
 	}

@@ -164,9 +164,5 @@ func Fingerprint(r state.Reader, c Chain, key string) string {
 		return string(masked.Value) + e.Version + e.Stamp
 	}
 
-	if e.HasEmptyList() { // must differ from a [] that a user set, which may release resources
-		return string(e.Value) + " " + e.Stamp
-	}
-
 	return string(e.Value) + e.Stamp
 }

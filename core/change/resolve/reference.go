@@ -60,10 +60,15 @@ func (e Effective) Problem() error {
 	return e.composed.problem
 }
 
-// HasEmptyList reports whether a value is or contains a host list without members.
-func (e Effective) HasEmptyList() bool {
-	isEmptyList := func(part Effective) bool { return part.Listed && string(part.Value) == "[]" }
-	return isEmptyList(e) || (e.composed != nil && slices.ContainsFunc(e.composed.parts, isEmptyList))
+// EmptyList returns the key of a host list without members that a value is or contains, or "".
+func (e Effective) EmptyList() string {
+	for _, part := range e.Pieces() {
+		if part.Listed && string(part.Value) == "[]" {
+			return part.Key
+		}
+	}
+
+	return ""
 }
 
 // composer replaces the references in one setting.
