@@ -131,7 +131,7 @@ func page(t *testing.T, name string) string {
 
 		value := ""
 		switch {
-		case p.Generate > 0:
+		case p.Generate != 0:
 			value = "generated"
 		case strings.Contains(string(p.Value), "_facts.os"):
 			value = "depends on the system"

@@ -163,7 +163,7 @@ func (r *run) addGenerated() error {
 
 	for _, p := range missing {
 		if values[p.Key] == nil {
-			values[p.Key] = model.GenerateSecret(p.Generate)
+			values[p.Key] = p.Generate.Secret()
 			r.generated = model.ToJSON(values)
 		}
 

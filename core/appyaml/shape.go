@@ -185,6 +185,10 @@ func shapeOf(t reflect.Type) *yamldoc.Shape {
 		s.Kind = "integer"
 	}
 
+	if t == reflect.TypeFor[model.Generator]() {
+		s.Or = &yamldoc.Shape{Kind: "string", Enum: []string{"ssh"}}
+	}
+
 	if t == reflect.TypeFor[model.Risky]() {
 		s.Or = &yamldoc.Shape{Kind: "boolean"}
 	}

@@ -403,10 +403,11 @@ func (c *RevisionChanges) hostNames(ids []string) (names []string) {
 
 func (c *RevisionChanges) settingFields(setting *model.SettingRow) map[string]any {
 	fields := map[string]any{
-		"link":     setting.Link,
-		"property": setting.Property,
-		"hosts":    setting.Hosts,
-		"schema":   setting.Schema,
+		"link":      setting.Link,
+		"property":  setting.Property,
+		"hosts":     setting.Hosts,
+		"publicKey": setting.PublicKey,
+		"schema":    setting.Schema,
 	}
 
 	switch {

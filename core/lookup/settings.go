@@ -77,6 +77,7 @@ func SettingDoc(s *model.SettingRow) model.Setting {
 		Property:  s.Property,
 		Schema:    s.Schema,
 		Hosts:     s.Hosts,
+		PublicKey: s.PublicKey,
 		Sealed:    s.Sealed,
 		Generated: s.Generated || s.AppID != "",
 		Problem:   s.Problem,

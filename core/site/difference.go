@@ -381,7 +381,7 @@ func displayedBeside(item, other *ordered.Object) any {
 // sameSource reports whether two settings get their values in the same way: directly, or from a link, a property, a
 // host selector or a sealed secret.
 func sameSource(a, b *ordered.Object) bool {
-	return !slices.ContainsFunc([]string{"link", "property", "hosts", "sealed"}, func(key string) bool {
+	return !slices.ContainsFunc([]string{"link", "property", "hosts", "publicKey", "sealed"}, func(key string) bool {
 		return IsEmpty(a.Get(key)) != IsEmpty(b.Get(key))
 	})
 }
@@ -438,6 +438,10 @@ func withoutSecrets(v any) any {
 func shortSetting(v *ordered.Object) (any, bool) {
 	if !v.Has("key") {
 		return nil, false
+	}
+
+	if publicKey := v.Get("publicKey"); !IsEmpty(publicKey) {
+		return fmt.Sprintf("%s {select: %v, publicKey: %v}", TagHosts, v.Get("hosts"), publicKey), true
 	}
 
 	if hosts, ok := v.Get("hosts").(string); ok {

@@ -44,6 +44,11 @@ func (o *Object) UsedNames() []TypedName {
 	settings := Items(o.Doc, "settings")
 	for _, key := range ItemNames(o.Doc, "settings") {
 		used = append(used, namesInSelector(settings[key].Get("hosts"))...)
+		if publicKey, ok := settings[key].Get("publicKey").(string); ok {
+			application, _ := model.SplitKey(publicKey)
+			used = append(used, TypedName{"application", application})
+		}
+
 		link, _ := settings[key].Get("link").(string)
 		if target, err := model.ParseLink(link); err == nil {
 			used = append(used, TypedName{"environment", target.Environment}, TypedName{"application", target.Application})

@@ -201,8 +201,8 @@ type Parameter struct {
 	// secrets.
 	Schema json.RawMessage `json:"schema"`
 	// Generate is the length of a random secret of letters and digits, which Muster generates for each host that has no
-	// setting.
-	Generate int `json:"generate"`
+	// setting. With `ssh`, the secret is an Ed25519 private key.
+	Generate Generator `json:"generate"`
 
 	preserved
 }

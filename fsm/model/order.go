@@ -21,6 +21,8 @@ type HostOrder struct {
 	Needs []string `json:"needs,omitempty"`
 	// Leaves has the selectors of the host lists that it must leave before its turn.
 	Leaves []string `json:"leaves,omitempty"`
+	// Enters has the selectors of the host lists that it must enter before its turn, because it reads them itself.
+	Enters []string `json:"enters,omitempty"`
 }
 
 // LeavingHostsOf returns the range of the hosts that are taken out of host lists before their turn, in all rollouts of

@@ -250,16 +250,17 @@ func Union(lists ...[]string) []string {
 // unreleased revision changes or deletes it, or a canceled one has introduced it. Hosts that still have the selector
 // read their list from here.
 type HostListRow struct {
-	OrgID    string          `json:"orgId"`
-	Selector string          `json:"selector"`
-	Members  json.RawMessage `json:"members"` // the value of the setting
+	ListSource
+
+	OrgID   string          `json:"orgId"`
+	Members json.RawMessage `json:"members"` // the value of the setting
 }
 
 // Table names the table of host lists.
 func (*HostListRow) Table() string { return "hostlist" }
 
 // Key returns HostListKey.
-func (l *HostListRow) Key() string { return HostListKey(l.OrgID, l.Selector) }
+func (l *HostListRow) Key() string { return HostListKey(l.OrgID, l.ListSource) }
 
 // Ranges lists the row under its organization, and among all host lists.
 func (l *HostListRow) Ranges() []string { return []string{ObjectsOf(l.OrgID), AllHostLists} }
@@ -267,9 +268,9 @@ func (l *HostListRow) Ranges() []string { return []string{ObjectsOf(l.OrgID), Al
 // Parent returns the organization.
 func (l *HostListRow) Parent() (table, key string) { return "organization", l.OrgID }
 
-// HostListKey returns the key of the HostListRow for a selector.
-func HostListKey(orgID, selector string) string {
-	return fmt.Sprintf("%s/%x", orgID, sha256.Sum256([]byte(selector)))
+// HostListKey returns the key of the HostListRow for a source.
+func HostListKey(orgID string, source ListSource) string {
+	return fmt.Sprintf("%s/%x", orgID, sha256.Sum256(ToJSON(source)))
 }
 
 // ChangeOptions has the options of a configuration change, by the ID of each application that has any.

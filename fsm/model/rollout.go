@@ -248,8 +248,8 @@ type RolloutHostRow struct {
 
 	// Order is set if the rollout is ordered and the host has roles or leaves host lists.
 	Order *HostOrder `json:"order,omitempty"`
-	// Leaving is set while the host is kept out of the lists in Order.Leaves, until its turn starts. A host that is being
-	// retired is kept out of all lists, until its turn ends.
+	// Leaving is set while the host is kept out of the lists in Order.Leaves, and in the lists in Order.Enters, until its
+	// turn starts. A host that is being retired is kept out of all lists, until its turn ends.
 	Leaving bool `json:"leaving,omitempty"`
 	// Retirement is the stage that a host's retirement has reached. It is empty once the host is deleted.
 	Retirement RetirementStage `json:"retirement,omitempty"`

@@ -21,6 +21,9 @@ type Setting struct {
 
 	// Hosts is a host selector. Muster keeps the value up to date as the list of matching hosts.
 	Hosts string `json:"hosts,omitempty"`
+	// PublicKey names a parameter with "generate: ssh", as APPLICATION:PARAMETER. The list of hosts then has only the
+	// hosts with that application, each with its public key.
+	PublicKey string `json:"publicKey,omitempty"`
 	// Sealed is a secret value encrypted with muster secret seal. Setting a value replaces it.
 	Sealed string `json:"sealed,omitempty"`
 	// Generate is the length of a random secret of letters and digits to store instead of a value. The field is never
@@ -263,6 +266,7 @@ type SettingRow struct {
 
 	// See Setting. Value is always the result, so planning reads none of these.
 	Hosts     string `json:"hosts,omitempty"`
+	PublicKey string `json:"publicKey,omitempty"`
 	Sealed    string `json:"sealed,omitempty"`
 	Generated bool   `json:"generated,omitempty"`
 	Problem   string `json:"problem,omitempty"`

@@ -73,7 +73,11 @@ func (p *Parameter) validateGenerate() error {
 		return Errorf(Invalid, "parameter %q has generate and a value: keep one", p.Name)
 	}
 
-	return checkGenerate("parameter", p.Name, p.Generate)
+	if p.Generate == GenerateSSH {
+		return nil
+	}
+
+	return checkGenerate("parameter", p.Name, int(p.Generate))
 }
 
 // validateSource checks that the setting takes its value from only one source, and that a sealed value, host selector
@@ -107,7 +111,23 @@ func (s *Setting) validateSource() error {
 			s.Key, maxRoleSelector)
 	}
 
+	if err := s.validatePublicKey(); err != nil {
+		return err
+	}
+
 	return checkGenerate("setting", s.Key, s.Generate)
+}
+
+func (s *Setting) validatePublicKey() error {
+	switch application, key := SplitKey(s.PublicKey); {
+	case s.PublicKey == "":
+	case s.Hosts == "":
+		return Errorf(Invalid, "setting %q: only a host list can have publicKey: add a selector", s.Key)
+	case application == "" || key == "":
+		return Errorf(Invalid, "setting %q: publicKey must be APPLICATION:PARAMETER, such as backup:backup_key", s.Key)
+	}
+
+	return nil
 }
 
 // looksSealed reports whether a string has the form of a sealed value: a number, a dot, and at least the header of age.
@@ -120,7 +140,19 @@ func looksSealed(text string) bool {
 type ListedHost struct {
 	Name        string `json:"name"`
 	Environment string `json:"environment"`
-	Address     string `json:"address"` // an IP address
+	Address     string `json:"address"`             // an IP address
+	PublicKey   string `json:"publicKey,omitempty"` // "ssh-ed25519 BASE64", if the list asks for it
+}
+
+// ListSource identifies a host list. Lists with equal sources have the same members.
+type ListSource struct {
+	Selector  string `json:"selector"`
+	PublicKey string `json:"publicKey,omitempty"` // see Setting
+}
+
+// ListSource returns the source of a host list, or the zero value for any other setting.
+func (s *SettingRow) ListSource() ListSource {
+	return ListSource{Selector: s.Hosts, PublicKey: s.PublicKey}
 }
 
 // AllHostLists is the range of all settings that list hosts, in all organizations.

@@ -178,7 +178,7 @@ func (s *schemas) of(t reflect.Type, input bool) jsonObject {
 		return orKind(s.named(t, input), "boolean")
 	case input && t == reflect.TypeFor[model.WorkflowStep](): // a step without options may be just its name
 		return orKind(s.named(t, input), "string")
-	case input && t == reflect.TypeFor[model.LooseBool]():
+	case input && t == reflect.TypeFor[model.LooseBool](), t == reflect.TypeFor[model.Generator]():
 		return orKind(schema, "string")
 	case input && t == reflect.TypeFor[[]model.File](): // old exports list only the names of files
 		schema["items"] = orKind(s.named(t.Elem(), input), "string")

@@ -120,6 +120,8 @@ func (c *comments) schema(typ reflect.Type, s *ordered.Object) *ordered.Object {
 		s.SetValueForKey("additionalProperties", c.schema(typ.Elem(), ordered.New()))
 	case kind == reflect.String && reflect.PointerTo(typ).Implements(reflect.TypeFor[json.Unmarshaler]()):
 		s.SetValueForKey("type", []string{"string", "number"})
+	case typ == reflect.TypeFor[model.Generator]():
+		s.SetValueForKey("type", []string{"integer", "string"})
 	case kind == reflect.String:
 		s.SetValueForKey("type", "string")
 	case kind == reflect.Bool:

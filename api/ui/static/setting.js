@@ -41,6 +41,7 @@ export function toForm(setting, schema, inherited) {
       (setting?.hosts && "List of hosts") ||
       "Value",
     hosts: setting?.hosts,
+    publicKey: setting?.publicKey,
     link: setting?.link,
     property: setting?.property,
     format: { string: "Text", number: "Number" }[typeOf(value ?? "")] ?? "JSON",
@@ -80,6 +81,10 @@ export function formSchema(form, schema, keys) {
         "Selector",
         "A selector, such as role:web env:Prod. Muster keeps the value up to date with the list of matching hosts.",
       ),
+      publicKey: textField("Public key", {
+        code: true,
+        description: "To list each host's public key, name a parameter that generates SSH keys: APPLICATION:PARAMETER.",
+      }),
     }),
     ...(form.source === "Reference" && {
       reference: required("Other key", "Each host uses the value that this key has there."),
@@ -117,6 +122,7 @@ export function fromForm(key, form, schema, existing) {
     value: isSupplied(form) ? undefined : form.source === "Property" ? null : value,
     generate: generates ? (form.length ?? LENGTH.default) : undefined,
     hosts: form.source === "List of hosts" ? form.hosts : existing?.hosts && "",
+    publicKey: (form.source === "List of hosts" && form.publicKey) || (existing?.publicKey && ""),
     link: form.source === "Link" ? form.link : "",
     property: form.source === "Property" ? form.property : "",
     schema: marksChanged || partlySecret ? { ...(partlySecret ? schema : existing?.schema), ...marks } : undefined,
@@ -125,10 +131,10 @@ export function fromForm(key, form, schema, existing) {
 
 /** Returns the words of the command that writes a setting. A secret is never an argument. */
 export function settingWords(setting, schema) {
-  const { key = "KEY", value, generate, hosts } = setting;
+  const { key = "KEY", value, generate, hosts, publicKey } = setting;
   if (generate && !setting.schema?.final)
     return ["secret", "set", key, { generate: true, length: generate !== LENGTH.default && generate }];
-  if (hosts && !setting.schema) return ["setting", "set", key, { hosts }];
+  if (hosts && !setting.schema) return ["setting", "set", key, { hosts, "public-key": publicKey || undefined }];
   if (value?.$setting && !setting.schema) return ["setting", "set", key, { ref: value.$setting }];
   const assignment = (text) => (key.includes("=") ? [key, text] : [`${key}=${text}`]);
   const isText = typeof value === "string";

@@ -37,26 +37,31 @@ func generateSecrets(tx *state.Tx, view revision.View, earlier *state.RowSet) er
 	return nil
 }
 
-// newGeneratedSetting returns a setting whose value is a new secret of the given length. It does not store it.
-func newGeneratedSetting(tx *state.Tx, owner model.Owner, key string, length int) *model.SettingRow {
+// newGeneratedSetting returns a setting whose value is a new secret. It does not store it.
+func newGeneratedSetting(tx *state.Tx, owner model.Owner, key string, generator model.Generator) *model.SettingRow {
 	return &model.SettingRow{
 		ID:        model.NewID(),
 		Owner:     owner,
 		Name:      key,
 		Version:   1,
-		Value:     GenerateSecret(tx, key, length),
+		Value:     GenerateSecret(tx, key, generator),
 		Schema:    model.SecretSchema(nil),
 		Generated: true,
 	}
 }
 
-// GenerateSecret returns a random secret of n characters. In a dry run it derives the secret from the key instead, so
+// GenerateSecret returns a random secret. In a dry run it derives the secret from the key instead, so
 // that repeating the dry run produces the same plan.
-func GenerateSecret(tx *state.Tx, key string, n int) json.RawMessage {
+func GenerateSecret(tx *state.Tx, key string, generator model.Generator) json.RawMessage {
 	if !tx.IsDryRun() {
-		return model.GenerateSecret(n)
+		return generator.Secret()
 	}
 
+	if generator == model.GenerateSSH {
+		return generator.Sample()
+	}
+
+	n := int(generator)
 	sum := sha256.Sum256([]byte(key))
 
 	// Use only letters and digits, like a real secret.

@@ -40,14 +40,15 @@ var ErrHostList = errors.New("the list of hosts cannot be made")
 func listHosts(r state.Reader, orgID string, list *hostList) (json.RawMessage, error) {
 	hosts, err := fleet.ListHosts(r, orgID, list.selector)
 	if err != nil {
-		return nil, &model.Error{
-			Code:     model.Invalid,
-			Messages: []string{fmt.Sprintf("setting %q: hosts: %v", strings.Join(model.Union(list.keys()), ", "), err)},
-			Err:      ErrHostList,
-		}
+		return nil, invalidList(strings.Join(model.Union(list.keys()), ", "), fmt.Errorf("hosts: %w", err))
 	}
 
 	return model.ToJSON(NewRoster(r, orgID).members(list, hosts)), nil
+}
+
+// invalidList returns the error for a mistake in the host list with a key.
+func invalidList(key string, err error) error {
+	return &model.Error{Code: model.Invalid, Messages: []string{fmt.Sprintf("setting %q: %v", key, err)}, Err: ErrHostList}
 }
 
 // FillHostList sets the value of a host list. While a site is applied, the selector may refer to objects that do not
@@ -63,8 +64,13 @@ func FillHostList(tx *state.Tx, owner model.Owner, doc *model.Setting, old *mode
 
 	switch {
 	case !IsApplyingSite(tx):
-		doc.Value, err = listHosts(tx.Untracked(), orgID, listOfSetting(owner, doc.Key, doc.Hosts, old))
-	case wasList:
+		if err := CheckPublicKey(tx, orgID, doc.PublicKey); err != nil {
+			return invalidList(doc.Key, err)
+		}
+
+		row := &model.SettingRow{Owner: owner, Name: doc.Key, Hosts: doc.Hosts, PublicKey: doc.PublicKey}
+		doc.Value, err = listHosts(tx.Untracked(), orgID, listOfSetting(row, old))
+	case wasList && old.PublicKey == doc.PublicKey:
 		doc.Value = old.Value
 	default:
 		doc.Value = json.RawMessage("[]")
@@ -136,7 +142,7 @@ func matchListsAgainstViews(tx *state.Tx, orgID string, isHeld bool) error {
 		}
 
 		list := *written.New
-		value, err := listHosts(tx.Untracked(), orgID, listOfSetting(list.Owner, list.Name, list.Hosts, written.Old))
+		value, err := listHosts(tx.Untracked(), orgID, listOfSetting(&list, written.Old))
 		if err != nil {
 			return err
 		}
@@ -156,10 +162,10 @@ func matchListsAgainstViews(tx *state.Tx, orgID string, isHeld bool) error {
 	return nil
 }
 
-// membersInViews returns the members of a host list in any version of the state where it has the same selector.
+// membersInViews returns the members of a host list in any version of the state where it has the same source.
 func membersInViews(r state.Reader, list *model.SettingRow) (json.RawMessage, bool) {
 	for _, version := range revision.Versions(r, list.Owner.OrgID) {
-		if old, ok := state.Get[model.SettingRow](version, list.Key()); ok && old.Hosts == list.Hosts {
+		if old, ok := state.Get[model.SettingRow](version, list.Key()); ok && old.ListSource() == list.ListSource() {
 			return old.Value, true
 		}
 	}
@@ -191,16 +197,20 @@ func CheckHostLists(tx *state.Tx, orgID string) error {
 
 func checkHostLists(tx *state.Tx, orgID string) error {
 	for _, row := range HostListSettings(tx, orgID) {
-		if old, ok := state.Get[model.SettingRow](tx.Before(), row.Key()); !ok || old.Hosts != row.Hosts {
+		if old, ok := state.Get[model.SettingRow](tx.Before(), row.Key()); !ok || old.ListSource() != row.ListSource() {
+			if err := CheckPublicKey(tx, orgID, row.PublicKey); err != nil {
+				return invalidList(row.Name, err)
+			}
+
 			continue
 		}
 
-		_, err := fleet.NewHostList(tx.Untracked(), orgID, row.Hosts)
+		err := checkListSource(tx.Untracked(), row)
 		if err == nil {
 			continue
 		}
 
-		if _, earlier := fleet.NewHostList(tx.Before(), orgID, row.Hosts); earlier == nil {
+		if checkListSource(tx.Before(), row) == nil {
 			text := fmt.Sprintf("the list of hosts %s/settings/%s would no longer work, so change it first: %v",
 				lookup.OwnerPath(tx.Untracked(), row.Owner), row.Name, err)
 			return &model.Error{Code: model.Conflict, Messages: []string{text}, Err: ErrHostList}
@@ -208,6 +218,14 @@ func checkHostLists(tx *state.Tx, orgID string) error {
 	}
 
 	return nil
+}
+
+func checkListSource(r state.Reader, list *model.SettingRow) error {
+	if _, err := fleet.NewHostList(r, list.Owner.OrgID, list.Hosts); err != nil {
+		return err
+	}
+
+	return CheckPublicKey(r, list.Owner.OrgID, list.PublicKey)
 }
 
 // HasHostLists reports whether a HostLister has anything to do. Use it with a watched view.
@@ -417,7 +435,7 @@ func outdatedHostLists(r state.Reader, orgID string) (outdated []outdatedList) {
 
 	for _, row := range state.List[model.HostListRow](r, model.ObjectsOf(orgID)) {
 		value, err := listHosts(r, orgID, olderList(r, row))
-		isUnused := len(revision.SettingsWithSelector(r, orgID, row.Selector)) == 0
+		isUnused := len(revision.SettingsWithSource(r, orgID, row.ListSource)) == 0
 		if isUnused || (err == nil && !bytes.Equal(value, row.Members)) {
 			outdated = append(outdated, outdatedList{row.Key(), value})
 		}
@@ -498,7 +516,7 @@ func refreshOlderList(tx *state.Tx, row *model.HostListRow) (err error) {
 	w := &write{
 		orgID:   row.OrgID,
 		earlier: tx.Snapshot(),
-		names:   revision.SettingsWithSelector(tx, row.OrgID, row.Selector),
+		names:   revision.SettingsWithSource(tx, row.OrgID, row.ListSource),
 	}
 
 	if len(w.names) == 0 {
@@ -544,7 +562,7 @@ func RefreshRestoredLists(tx *state.Tx, diff revision.Diff) error {
 			continue
 		}
 
-		value, err := listHosts(tx.Untracked(), diff.OrgID, listOfSetting(list.Owner, list.Name, list.Hosts, list))
+		value, err := listHosts(tx.Untracked(), diff.OrgID, storedList(list))
 		if err != nil {
 			return err
 		}

@@ -139,7 +139,7 @@ func (o *Roster) progressOfReader(
 func (o *Roster) memberIDs(list *hostList, current []model.ListedHost) (ids []string) {
 	names := maps.Clone(list.members)
 	for _, listed := range current {
-		names[hostName{listed.Environment, listed.Name}] = true
+		names[hostName{listed.Environment, listed.Name}] = listed
 	}
 
 	for name := range names {

@@ -223,7 +223,7 @@ func roleConflict(r state.Reader, a, b *model.RoleRow) string {
 // isSameSetting reports whether two settings produce the same value. Host lists are compared by selector only, because
 // their values are not updated at the same time.
 func isSameSetting(a, b *model.SettingRow) bool {
-	if a.Link != b.Link || a.Property != b.Property || a.Hosts != b.Hosts {
+	if a.Link != b.Link || a.Property != b.Property || a.ListSource() != b.ListSource() {
 		return false
 	}
 

@@ -41,55 +41,67 @@ func NewRoster(r state.Reader, orgID string) *Roster {
 
 // hostList is a stored host list: a setting in the latest state, or a selector that only some views have.
 type hostList struct {
-	selector string
-	settings []model.OwnerKeys // the settings that have the list as their value
-	value    json.RawMessage
-	members  map[hostName]bool
-	problem  string // why it cannot be updated, or ""
+	selector  string
+	publicKey string            // see model.Setting
+	settings  []model.OwnerKeys // the settings that have the list as their value
+	value     json.RawMessage
+	members   map[hostName]model.ListedHost
+	problem   string // why it cannot be updated, or ""
 }
 
 // hostName identifies a host in a list.
 type hostName struct{ environment, name string }
 
-func newHostList(selector string, value json.RawMessage, settings ...model.OwnerKeys) *hostList {
+func newHostList(source model.ListSource, value json.RawMessage, settings ...model.OwnerKeys) *hostList {
 	var hosts []model.ListedHost
 	_ = json.Unmarshal(value, &hosts) // a new list has no value
-	list := &hostList{selector: selector, settings: settings, value: value, members: map[hostName]bool{}}
+	list := &hostList{
+		selector:  source.Selector,
+		publicKey: source.PublicKey,
+		settings:  settings,
+		value:     value,
+		members:   map[hostName]model.ListedHost{},
+	}
 	for _, host := range hosts {
-		list.members[hostName{host.Environment, host.Name}] = true
+		list.members[hostName{host.Environment, host.Name}] = host
 	}
 
 	return list
 }
 
 // listOfSetting returns the host list of a setting. previous is the setting before a write, or nil.
-func listOfSetting(owner model.Owner, key, selector string, previous *model.SettingRow) *hostList {
+func listOfSetting(row, previous *model.SettingRow) *hostList {
 	var value json.RawMessage
-	if previous != nil && previous.Hosts != "" {
+	if previous != nil && previous.Hosts != "" && previous.PublicKey == row.PublicKey {
 		value = previous.Value
 	}
 
-	return newHostList(selector, value, model.OwnerKeys{Owner: owner, Keys: []string{key}})
+	return newHostList(row.ListSource(), value, model.OwnerKeys{Owner: row.Owner, Keys: []string{row.Name}})
 }
 
 func storedList(row *model.SettingRow) *hostList {
-	list := listOfSetting(row.Owner, row.Name, row.Hosts, row)
+	list := listOfSetting(row, row)
 	list.problem = row.Problem
 	return list
 }
 
 // olderList returns the host list for a selector that only some views have.
 func olderList(r state.Reader, row *model.HostListRow) *hostList {
-	list := newHostList(row.Selector, row.Members)
+	list := newHostList(row.ListSource, row.Members)
 	for _, version := range revision.Versions(r, row.OrgID)[1:] {
 		for _, setting := range state.List[model.SettingRow](version, model.HostListsOf(row.OrgID)) {
-			if setting.Hosts == row.Selector {
+			if setting.ListSource() == row.ListSource {
 				list.settings = append(list.settings, model.OwnerKeys{Owner: setting.Owner, Keys: []string{setting.Name}})
 			}
 		}
 	}
 
 	return list
+}
+
+func (l *hostList) has(name hostName) bool {
+	_, ok := l.members[name]
+	return ok
 }
 
 func (l *hostList) keys() (keys []string) {
@@ -146,16 +158,31 @@ func (o *Roster) nameOf(hostID string) (name hostName) {
 // has installed its roles, and leaves before its turn removes them.
 func (o *Roster) members(list *hostList, matching []model.ListedHost) []model.ListedHost {
 	leaving := o.leaving(list.selector)
-	return slices.DeleteFunc(slices.Clone(matching), func(listed model.ListedHost) bool {
+	members := []model.ListedHost{}
+	for _, listed := range matching {
 		name := hostName{listed.Environment, listed.Name}
-		if leaving[name] || list.members[name] {
-			return leaving[name]
+		if leaving[name] || (!list.has(name) && !o.mayEnter(list, o.viewOf(name))) {
+			continue
 		}
 
-		env, _ := state.Find[model.EnvironmentRow](o.r, model.ObjectNamed(o.orgID, listed.Environment))
-		host, _ := state.Find[model.HostRow](o.r, model.ObjectNamed(env.ID, listed.Name))
-		return !o.mayEnter(list, revision.ViewOf(o.r, host.ID))
-	})
+		if list.publicKey != "" {
+			listed.PublicKey = o.publishedKey(list, o.viewOf(name))
+			if listed.PublicKey == "" {
+				continue
+			}
+		}
+
+		members = append(members, listed)
+	}
+
+	return members
+}
+
+// viewOf returns the view of a host that exists.
+func (o *Roster) viewOf(name hostName) revision.View {
+	env, _ := state.Find[model.EnvironmentRow](o.r, model.ObjectNamed(o.orgID, name.environment))
+	host, _ := state.Find[model.HostRow](o.r, model.ObjectNamed(env.ID, name.name))
+	return revision.ViewOf(o.r, host.ID)
 }
 
 // leaving returns the hosts that rollouts keep out of the lists with a selector, the hosts that an unfinished
@@ -220,7 +247,11 @@ func (o *Roster) AwaitsListing(hostID string) bool {
 	view := revision.ViewOf(o.r, hostID)
 	name := o.nameOf(hostID)
 	return slices.ContainsFunc(o.hostLists(), func(list *hostList) bool {
-		if list.members[name] || list.problem != "" || o.leaving(list.selector)[name] {
+		if list.has(name) || list.problem != "" || o.leaving(list.selector)[name] {
+			return false
+		}
+
+		if list.publicKey != "" && o.publishedKey(list, view) == "" {
 			return false
 		}
 
@@ -282,7 +313,7 @@ func (o *Roster) UnlistingOf(leaving []*model.RolloutHostRow) map[string]Unlisti
 		readers := o.readersByEnvironment(list, rows)
 		for _, row := range rows {
 			name := o.nameOf(row.HostID)
-			switch isMember := list.members[name]; {
+			switch isMember := list.has(name); {
 			case isMember && list.problem != "":
 				progress[row.HostID] = UnlistingFailed
 			case isMember:
@@ -316,7 +347,7 @@ func (o *Roster) UnlistingOfRetiring(row model.RolloutHostRow) Unlisting {
 	row.Order = &model.HostOrder{}
 	for _, list := range o.hostLists() {
 		compiled := o.compile(view, "", list.selector)
-		if list.members[name] || (compiled != nil && compiled.Lists(view, row.HostID, applicationsOn(view, true))) {
+		if list.has(name) || (compiled != nil && compiled.Lists(view, row.HostID, applicationsOn(view, true))) {
 			row.Order.Leaves = append(row.Order.Leaves, list.selector)
 		}
 	}

@@ -280,17 +280,18 @@ func keepTrackLists(tx *state.Tx, diff revision.Diff) error {
 		}
 
 		latest, exists := state.Get[model.SettingRow](tx, name.Key)
-		_, isKept := state.Get[model.HostListRow](tx, model.HostListKey(diff.OrgID, list.Hosts))
-		if isKept || (exists && latest.Hosts == list.Hosts) {
+		_, isKept := state.Get[model.HostListRow](tx, model.HostListKey(diff.OrgID, list.ListSource()))
+		if isKept || (exists && latest.ListSource() == list.ListSource()) {
 			continue
 		}
 
-		members, err := listHosts(tx.Untracked(), diff.OrgID, listOfSetting(list.Owner, list.Name, list.Hosts, list))
+		members, err := listHosts(tx.Untracked(), diff.OrgID, storedList(list))
 		if err != nil {
 			return err
 		}
 
-		if err := state.Put(tx, &model.HostListRow{OrgID: diff.OrgID, Selector: list.Hosts, Members: members}); err != nil {
+		kept := &model.HostListRow{OrgID: diff.OrgID, ListSource: list.ListSource(), Members: members}
+		if err := state.Put(tx, kept); err != nil {
 			return err
 		}
 	}

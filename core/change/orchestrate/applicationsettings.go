@@ -47,7 +47,7 @@ func (p *settingWriter) generatedFor(r state.Reader, doc *model.Setting, old *mo
 		return ""
 	}
 
-	if param := model.ParameterFor(app, key); doc.Generated || (param != nil && param.Generate > 0) {
+	if param := model.ParameterFor(app, key); doc.Generated || (param != nil && param.Generate != 0) {
 		return app.ID
 	}
 

@@ -251,7 +251,7 @@ func (c *referenceChecker) mayHaveValue(owner model.Owner, key string) bool {
 	}
 
 	for _, object := range lookup.TemplatedFor(c.r, owner) {
-		if param := model.ParameterFor(object, key); param != nil && (len(param.Value) > 0 || param.Generate > 0) {
+		if param := model.ParameterFor(object, key); param != nil && (len(param.Value) > 0 || param.Generate != 0) {
 			return true
 		}
 	}
@@ -325,7 +325,7 @@ func (c *referenceChecker) brokenReference(
 		return nil
 	}
 
-	if param := model.ParameterFor(chain.Templated, key); param != nil && (len(param.Value) > 0 || param.Generate > 0) {
+	if param := model.ParameterFor(chain.Templated, key); param != nil && (len(param.Value) > 0 || param.Generate != 0) {
 		return nil
 	}
 

@@ -187,7 +187,7 @@ func WrittenLinks(tx *state.Tx) []*model.SettingRow {
 // AddedHostLists returns the settings whose host selector the transaction adds or changes.
 func AddedHostLists(tx *state.Tx) (all []*model.SettingRow) {
 	for _, e := range state.Changed[model.SettingRow](tx) {
-		if e.New != nil && e.New.Hosts != "" && (e.Old == nil || e.Old.Hosts != e.New.Hosts) {
+		if e.New != nil && e.New.Hosts != "" && (e.Old == nil || e.Old.ListSource() != e.New.ListSource()) {
 			all = append(all, e.New)
 		}
 	}

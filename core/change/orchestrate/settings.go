@@ -103,17 +103,18 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 	}
 
 	row := &model.SettingRow{
-		Owner:    p.owner,
-		Name:     doc.Key,
-		Version:  1,
-		Value:    doc.Value,
-		Link:     doc.Link,
-		Property: doc.Property,
-		Schema:   doc.Schema,
-		Hosts:    doc.Hosts,
-		Sealed:   doc.Sealed,
-		Stamp:    stamp,
-		AppID:    p.generatedFor(tx, &doc, old),
+		Owner:     p.owner,
+		Name:      doc.Key,
+		Version:   1,
+		Value:     doc.Value,
+		Link:      doc.Link,
+		Property:  doc.Property,
+		Schema:    doc.Schema,
+		Hosts:     doc.Hosts,
+		PublicKey: doc.PublicKey,
+		Sealed:    doc.Sealed,
+		Stamp:     stamp,
+		AppID:     p.generatedFor(tx, &doc, old),
 	}
 
 	if err := p.noteReferences(tx, row, old); err != nil {
@@ -170,7 +171,7 @@ func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.S
 	case doc.Hosts != "":
 		return true, delivery.FillHostList(tx, p.owner, doc, old)
 	case doc.Generate > 0:
-		doc.Value = delivery.GenerateSecret(tx, doc.Key, doc.Generate)
+		doc.Value = delivery.GenerateSecret(tx, doc.Key, model.Generator(doc.Generate))
 		doc.Schema = model.SecretSchema(doc.Schema)
 	case doc.Sealed != "":
 		// If the ciphertext is unchanged, the stored value is its result.
@@ -401,6 +402,7 @@ func replaceSource(doc *model.Setting, sent model.Setting) {
 	hasValue := len(sent.Value) > 0 && string(sent.Value) != lookup.Mask
 	if computed || hasValue || sent.Link != "" || sent.Property != "" {
 		doc.Hosts = sent.Hosts
+		doc.PublicKey = sent.PublicKey
 		doc.Sealed = sent.Sealed
 	}
 }

@@ -67,6 +67,13 @@ func (p *settingWriter) checkValue(r state.Reader, doc *model.Setting, skipValue
 		return model.Errorf(model.Invalid, "setting %q: %s", doc.Key, schemaError(err))
 	}
 
+	// The author can't choose this rule, so it confirms no guess about a sealed value.
+	if !skipValue || doc.Sealed != "" {
+		if err := p.checkPrivateKey(doc); err != nil {
+			return err
+		}
+	}
+
 	if doc.Kind() == model.SettingProperty || len(doc.Value) == 0 || skipValue {
 		return nil
 	}
@@ -81,6 +88,40 @@ func (p *settingWriter) checkValue(r state.Reader, doc *model.Setting, skipValue
 	}
 
 	return p.checkAgainstParameters(r, doc)
+}
+
+// checkPrivateKey returns an Invalid error if a setting can only be meant for parameters with "generate: ssh", and its
+// value is not such a key. The values of references and links are checked when a host is planned.
+func (p *settingWriter) checkPrivateKey(doc *model.Setting) error {
+	references, _ := model.ReferencedKeys(doc.Value)
+	if doc.Kind() != model.SettingSimple || len(doc.Value) == 0 || len(references) > 0 {
+		return nil
+	}
+
+	application, key := model.SplitKey(doc.Key)
+	needsKey := false
+	for _, object := range p.templated() {
+		param := model.ParameterFor(object, key)
+		if param == nil || (application != "" && object.Base().Name != application) {
+			continue
+		}
+
+		if param.Generate != model.GenerateSSH {
+			return nil
+		}
+
+		needsKey = true
+	}
+
+	if !needsKey {
+		return nil
+	}
+
+	if _, err := model.PublicKeyOf(doc.Value); err != nil {
+		return model.InvalidAt("value", "setting %q: %v", doc.Key, err)
+	}
+
+	return nil
 }
 
 // checkAgainstParameters validates a setting's value against the parameters with the same key. Several applications,
@@ -153,11 +194,11 @@ func CheckParameter(of model.TemplatedRow, param *model.Parameter, checker *json
 			param.Name)
 	}
 
-	// Generate is the length of the secret. An invalid parameter is reported by the document's own validation.
-	if err := param.Validate(); err == nil && param.Generate > 0 &&
-		checker.Check(schema, model.SampleSecret(param.Generate)) != nil {
+	// An invalid parameter is reported by the document's own validation.
+	if err := param.Validate(); err == nil && param.Generate != 0 &&
+		checker.Check(schema, param.Generate.Sample()) != nil {
 		return model.Errorf(model.Invalid,
-			"parameter %q: the schema refuses a string of %d letters and digits: change it, or generate",
+			"parameter %q: the schema refuses %v: change it, or generate",
 			param.Name, param.Generate)
 	}
 

@@ -159,7 +159,7 @@ func (p *planner) secretSettings() (settings map[string][]secretSetting, refused
 func (p *planner) isGenerated(setting resolve.Effective) bool {
 	return setting.Owner.ID == p.host.ID &&
 		slices.ContainsFunc(*p.unexpanded.ParameterList(), func(param model.Parameter) bool {
-			return param.Key == setting.Key && param.Generate > 0
+			return param.Key == setting.Key && param.Generate != 0
 		})
 }
 

@@ -24,7 +24,7 @@ func MissingSecrets(r revision.View, installation *model.InstallationRow) []mode
 
 	chain := sync.OnceValue(func() resolve.Chain { return resolve.ListedChain(r, lookup.OwnerOf(installation)) })
 	return slicesx.Filter(app.Document.Parameters, func(p model.Parameter) bool {
-		return p.Generate > 0 && resolve.ActiveSetting(r, chain(), p.Key) == nil
+		return p.Generate != 0 && resolve.ActiveSetting(r, chain(), p.Key) == nil
 	})
 }
 

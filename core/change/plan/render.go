@@ -128,6 +128,7 @@ func resolveChain(r state.Reader, orgID string, chain resolve.Chain, see resolve
 		}
 	}
 
+	renderer.preparePrivateKeys(chain, vars)
 	return renderer, vars
 }
 

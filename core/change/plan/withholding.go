@@ -17,15 +17,20 @@ import (
 // noteUnresolved makes every template fail that reads a setting whose references have no value. A fallback in the
 // template would otherwise hide the mistake, or remove resources.
 func (re *Renderer) noteUnresolved(setting resolve.Effective) {
-	if re.unresolved == nil {
-		re.unresolved = map[string]error{}
-	}
-
-	re.unresolved[setting.Key] = model.Errorf(model.Invalid, "%v", setting.Problem())
+	re.refuseVariable(setting.Key, model.Errorf(model.Invalid, "%v", setting.Problem()))
 	re.sources[setting.Key] = model.Source{} // the result contains nothing of it
 	if errors.Is(setting.Problem(), resolve.ErrLinkLimit) {
 		re.linkErr = re.unresolved[setting.Key]
 	}
+}
+
+// refuseVariable makes every template that reads a variable fail with err.
+func (re *Renderer) refuseVariable(key string, err error) {
+	if re.unresolved == nil {
+		re.unresolved = map[string]error{}
+	}
+
+	re.unresolved[key] = err
 }
 
 // checkResolved returns a template's error err, unless the template has read a reference without a value.

@@ -234,7 +234,7 @@ func (c Chain) IsComputed(r state.Reader, key string) bool {
 // chain must come from ListedChain.
 func (c Chain) AssumeGenerated(r state.Reader, host *model.HostRow) {
 	for _, p := range *c.Templated.ParameterList() {
-		if p.Generate > 0 && ActiveSetting(r, c, p.Key) == nil {
+		if p.Generate != 0 && ActiveSetting(r, c, p.Key) == nil {
 			row := &model.SettingRow{
 				Owner:  lookup.OwnerOf(host),
 				Name:   p.Key,

@@ -3,9 +3,11 @@ package revision
 import (
 	"slices"
 
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/selector"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // NamesEnvironment reports whether the selector of a host list asks for an environment with an env: term that is not
@@ -61,4 +63,51 @@ func environmentOfOwner(r state.Reader, owner model.Owner) *model.EnvironmentRow
 
 	env, _ := state.Get[model.EnvironmentRow](r, envID)
 	return env
+}
+
+// environmentsRekeying returns the track's environments in which the diff can add, replace or remove a public key of a
+// host list. Those are all environments that it reaches, if it can change such a key at all.
+func (b *reachBuilder) environmentsRekeying(list *model.SettingRow) []*model.EnvironmentRow {
+	environments, known := b.rekeyed[list.PublicKey]
+	if known || list.PublicKey == "" {
+		return environments
+	}
+
+	if b.canChangeKey(list.PublicKey) {
+		direct := *b
+		direct.Reach = Reach{Hosts: map[string]bool{}, Environments: map[string]bool{}}
+		direct.owners = nil
+		direct.addDiff(nil)
+		for id := range direct.Hosts {
+			if host, ok := state.Get[model.HostRow](b.latest, id); ok {
+				direct.Environments[host.EnvID()] = true
+			}
+		}
+
+		environments = slicesx.Filter(lookup.All[model.EnvironmentRow](b.latest, b.orgID), func(e *model.EnvironmentRow) bool {
+			return direct.Environments[e.ID] && TrackOf(b.latest, e.ID) == b.track
+		})
+	}
+
+	b.rekeyed[list.PublicKey] = environments
+	return environments
+}
+
+// canChangeKey reports whether the diff can change which hosts have the parameter APPLICATION:KEY, or its value there.
+func (b *reachBuilder) canChangeKey(publicKey string) bool {
+	application, key := model.SplitKey(publicKey)
+	delta := DeltaOf(b.before, b.latest, b.orgID, b.diff.Names())
+
+	// Roles and labels decide both which applications a host has, and which settings.
+	if delta.Roles || len(delta.HostIDs) > 0 {
+		return true
+	}
+
+	for _, r := range b.states {
+		if slices.ContainsFunc(delta.AppIDs, func(id string) bool { return lookup.ApplicationName(r, id) == application }) {
+			return true
+		}
+	}
+
+	return slices.ContainsFunc(Places(b.orgID, delta.Settings, b.states...), func(p Place) bool { return p.Key == key })
 }

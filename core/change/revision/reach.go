@@ -56,20 +56,22 @@ type reachBuilder struct {
 	diff           Diff
 	before, latest state.Reader // the head of the track without the diff, and with it
 	states         []state.Reader
-	owners         map[model.Owner]bool // already added
+	owners         map[model.Owner]bool               // already added
+	rekeyed        map[string][]*model.EnvironmentRow // results of environmentsRekeying, by the list's publicKey
 }
 
 func newReachBuilder(r state.Reader, track model.TrackID, diff Diff) *reachBuilder {
 	head := Head(r, track)
 	before, _ := diff.States(head)
 	return &reachBuilder{
-		Reach:  Reach{Hosts: map[string]bool{}, Environments: map[string]bool{}},
-		orgID:  diff.OrgID,
-		track:  track,
-		diff:   diff,
-		before: before,
-		latest: head,
-		states: append(versionsOf(r, diff.OrgID, track), before),
+		Reach:   Reach{Hosts: map[string]bool{}, Environments: map[string]bool{}},
+		orgID:   diff.OrgID,
+		track:   track,
+		diff:    diff,
+		before:  before,
+		latest:  head,
+		rekeyed: map[string][]*model.EnvironmentRow{},
+		states:  append(versionsOf(r, diff.OrgID, track), before),
 	}
 }
 
@@ -262,7 +264,7 @@ func (b *reachBuilder) addPendingInstallations(name string) {
 func (b *reachBuilder) affectedHostLists(states []state.Reader, diff Diff) (lists []model.OwnerKeys) {
 	for _, r := range states {
 		for _, list := range state.List[model.SettingRow](r, model.HostListsOf(b.orgID)) {
-			for _, env := range b.environmentsChanging(diff, list.Hosts) {
+			for _, env := range append(b.environmentsChanging(diff, list.Hosts), b.environmentsRekeying(list)...) {
 				if setting, isSeen := listAsSeenFrom(r, list, env); isSeen {
 					lists = append(lists, setting)
 				}

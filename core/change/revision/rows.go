@@ -307,7 +307,7 @@ func versionedPart(r state.Reader, row state.Row) any {
 		return []any{row.ByRole, row.Enabled, append([]model.ServiceSwitch{}, row.Services...)}
 	case *model.SettingRow:
 		if row.Hosts != "" {
-			return []any{row.Hosts, row.Schema} // the members of a host list are live
+			return []any{row.ListSource(), row.Schema} // the members of a host list are live
 		}
 
 		return []any{row.Value, row.Link, row.Property, row.Schema, row.Sealed, row.Generated, row.Stamp}
@@ -406,9 +406,10 @@ func settingInView(latest state.Reader, old *model.SettingRow) *model.SettingRow
 		return &setting
 	}
 
-	if current, ok := state.Get[model.SettingRow](latest, old.Key()); ok && current.Hosts == setting.Hosts {
+	source := setting.ListSource()
+	if current, ok := state.Get[model.SettingRow](latest, old.Key()); ok && current.ListSource() == source {
 		setting.Value = current.Value
-	} else if list, ok := state.Get[model.HostListRow](latest, model.HostListKey(old.Owner.OrgID, setting.Hosts)); ok {
+	} else if list, ok := state.Get[model.HostListRow](latest, model.HostListKey(old.Owner.OrgID, source)); ok {
 		setting.Value = list.Members
 	}
 

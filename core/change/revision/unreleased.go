@@ -117,12 +117,13 @@ func keepHostLists(tx *state.Tx, orgID string, names []state.RowName) error {
 		}
 
 		// The transaction may also rename an environment that the selector names.
-		text := renamedSelector(tx, orgID, old.Hosts, selectorAnchors(tx.Before(), orgID, old.Hosts))
-		if current, ok := state.Get[model.SettingRow](tx, name.Key); ok && current.Hosts == text {
+		source := old.ListSource()
+		source.Selector = renamedSelector(tx, orgID, old.Hosts, selectorAnchors(tx.Before(), orgID, old.Hosts))
+		if current, ok := state.Get[model.SettingRow](tx, name.Key); ok && current.ListSource() == source {
 			continue
 		}
 
-		if err := state.Put(tx, &model.HostListRow{OrgID: orgID, Selector: text, Members: old.Value}); err != nil {
+		if err := state.Put(tx, &model.HostListRow{OrgID: orgID, ListSource: source, Members: old.Value}); err != nil {
 			return err
 		}
 	}
@@ -130,13 +131,13 @@ func keepHostLists(tx *state.Tx, orgID string, names []state.RowName) error {
 	return nil
 }
 
-// SettingsWithSelector returns the names of the host lists that have a selector in some view, but not in the latest
+// SettingsWithSource returns the names of the host lists that have a source in some view, but not in the latest
 // state.
-func SettingsWithSelector(r state.Reader, orgID, selector string) (names []state.RowName) {
+func SettingsWithSource(r state.Reader, orgID string, source model.ListSource) (names []state.RowName) {
 	for _, version := range Versions(r, orgID)[1:] {
 		for _, list := range state.List[model.SettingRow](version, model.HostListsOf(orgID)) {
 			current, ok := state.Get[model.SettingRow](r, list.Key())
-			if list.Hosts == selector && (!ok || current.Hosts != selector) {
+			if list.ListSource() == source && (!ok || current.ListSource() != source) {
 				names = append(names, state.NameOf(list))
 			}
 		}

@@ -335,6 +335,10 @@ func privilegeReason(tx *state.Tx, token *model.EnrollToken, hostID string) stri
 
 		name := lookup.ApplicationName(tx, installation.AppID)
 		for _, row := range delivery.HostListSettings(tx.Untracked(), h.OrgID) {
+			if application, _ := model.SplitKey(row.PublicKey); application == name {
+				return "an application whose public key a list of hosts contains"
+			}
+
 			if l, err := fleet.NewHostList(tx.Untracked(), h.OrgID, row.Hosts); err == nil && l.MayRead(name) {
 				return "an application by which a list of hosts selects"
 			}

@@ -53,8 +53,8 @@ func (in *installation) resolve() {
 		case row != nil:
 			in.active[key] = in.byRow[row]
 			in.doubts[key] = in.byRow[row].doubt
-		case param != nil && param.Generate > 0:
-			in.set(key, model.SampleSecret(param.Generate), unknownValue)
+		case param != nil && param.Generate != 0:
+			in.set(key, param.Generate.Sample(), unknownValue)
 		case param == nil || len(param.Value) == 0 || string(param.Value) == "null":
 			in.lacking = append(in.lacking, key)
 		default:

@@ -171,11 +171,23 @@ func (o *objectChecker) checkTemplated(d sitedir.Declaration, row model.Template
 	}
 }
 
+func (o *objectChecker) checkPublicKey(s *setting) {
+	application, _ := model.SplitKey(s.PublicKey)
+	if application == "" || !o.expect(s.node, "application", application) {
+		return
+	}
+
+	if err := delivery.CheckPublicKey(o.rows, o.org.ID, s.PublicKey); err != nil {
+		o.fail(s.node, "setting %q: %v", s.Key, err)
+	}
+}
+
 func (o *objectChecker) checkHostList(s *setting) {
 	if s.Hosts == "" {
 		return
 	}
 
+	o.checkPublicKey(s)
 	_, err := fleet.NewHostList(o.rows, o.org.ID, s.Hosts)
 	if err == nil {
 		return

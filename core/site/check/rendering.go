@@ -140,7 +140,7 @@ func (in *installation) install(to *model.HostRow) {
 // set adds a made-up setting for this installation alone.
 func (in *installation) set(key string, value json.RawMessage, level doubt) {
 	row := &model.SettingRow{Owner: lookup.OwnerOf(in.row), Name: key, Value: value}
-	if param := in.app.row.Document.Parameter(key); param != nil && param.Generate > 0 {
+	if param := in.app.row.Document.Parameter(key); param != nil && param.Generate != 0 {
 		row.Schema = model.SecretSchema(nil)
 	}
 

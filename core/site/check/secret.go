@@ -73,7 +73,7 @@ func (in *installation) isWhollySecret(key string) bool {
 	}
 
 	param := in.app.row.Document.Parameter(key)
-	return param != nil && (param.Generate > 0 || model.ParseSecrecy(param.Schema).Whole())
+	return param != nil && (param.Generate != 0 || model.ParseSecrecy(param.Schema).Whole())
 }
 
 // isSecretParameter reports whether an application marks the value of a key, or a part of it, as secret.

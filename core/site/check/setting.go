@@ -17,18 +17,31 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/jsonschema"
+	"github.com/muster-hq/muster/internal/sshkey"
 	"github.com/muster-hq/muster/internal/typo"
 )
+
+// sampleMembers makes up the members of a host list.
+func (s *setting) sampleMembers() []model.ListedHost {
+	members := []model.ListedHost{
+		{Name: sampleName, Environment: sampleName, Address: "192.0.2.10"},
+		{Name: sampleName + "2", Environment: sampleName, Address: "192.0.2.11"},
+	}
+	if s.PublicKey != "" {
+		for i := range members {
+			members[i].PublicKey = sshkey.Placeholder(members[i].Name)
+		}
+	}
+
+	return members
+}
 
 // useStandIn makes up the setting's value if only the server knows it.
 func (s *setting) useStandIn() {
 	switch tag := cmp.Or(s.node.Get("value"), s.node).Tag; {
 	case s.Hosts != "":
 		s.doubt = unknownValue
-		s.row.Value = model.ToJSON([]model.ListedHost{
-			{Name: sampleName, Environment: sampleName, Address: "192.0.2.10"},
-			{Name: sampleName + "2", Environment: sampleName, Address: "192.0.2.11"},
-		})
+		s.row.Value = model.ToJSON(s.sampleMembers())
 	case s.Sealed != "", tag == "!jsonfile", tag == "!sops", tag == "!vault":
 		s.doubt = unknownType
 		s.row.Value = []byte(lookup.Mask)
@@ -137,7 +150,7 @@ func (c *checker) isGeneratedSecret(s *setting) bool {
 	}
 
 	param := model.ParameterFor(app.row, key)
-	return param != nil && param.Generate > 0
+	return param != nil && param.Generate != 0
 }
 
 // usedKeys returns the keys that the site's applications declare or read. isComplete is false if they may read others.

@@ -220,6 +220,11 @@ func siteSetting(doc *ordered.Object, declared []string) (any, bool) {
 	}
 
 	switch keys := setting.Keys(); {
+	case len(keys) == 2 && setting.Has("hosts") && setting.Has("publicKey"):
+		list := ordered.New()
+		list.SetValueForKey("select", setting.Get("hosts"))
+		list.SetValueForKey("publicKey", setting.Get("publicKey"))
+		return yamldoc.Tagged{Tag: site.TagHosts, Value: list}, true
 	case len(keys) == 1 && (keys[0] == "hosts" || keys[0] == "sealed"):
 		return yamldoc.Tagged{Tag: "!" + keys[0], Value: setting.Get(keys[0])}, true
 	case !slices.ContainsFunc(keys, func(k string) bool { return k != "value" }):

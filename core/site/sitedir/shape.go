@@ -36,7 +36,7 @@ func shapeOf(t reflect.Type) *yamldoc.Shape {
 	switch {
 	case t == reflect.TypeFor[model.Risky]():
 		s.Or = &yamldoc.Shape{Kind: "boolean"}
-	case t == reflect.TypeFor[model.LooseBool]():
+	case t == reflect.TypeFor[model.LooseBool](), t == reflect.TypeFor[model.Generator]():
 		s.Or = &yamldoc.Shape{Kind: "string"}
 	}
 
@@ -224,6 +224,8 @@ func (r *siteReader) checkTag(n *yamldoc.Node, s *yamldoc.Shape, place string) {
 		plain := *n
 		plain.Tag = ""
 		r.Check(&plain, settingShape(), place)
+	case n.Tag == site.TagHosts && n.Kind == "object":
+		r.checkHostList(n, place)
 	case n.Tag == site.TagVault:
 		// Ansible has the same tag for an inline value.
 		if slices.Contains(vaultPatterns(n), "") || strings.HasPrefix(n.Text(), resourcetype.VaultHeader) {
@@ -231,6 +233,20 @@ func (r *siteReader) checkTag(n *yamldoc.Node, s *yamldoc.Shape, place string) {
 		}
 	case n.Text() == "":
 		r.Add(n, "%s: %s must be followed by a string", place, n.Tag)
+	}
+}
+
+// checkHostList checks the long form of !hosts.
+func (r *siteReader) checkHostList(n *yamldoc.Node, place string) {
+	shape := &yamldoc.Shape{Kind: "object", Fields: map[string]*yamldoc.Shape{}}
+	shape.Set("select", &yamldoc.Shape{Kind: "string"})
+	shape.Set("publicKey", &yamldoc.Shape{Kind: "string"})
+
+	plain := *n
+	plain.Tag = ""
+	r.Check(&plain, shape, place)
+	if n.Get("select").Text() == "" {
+		r.Add(n, `%s: "select" is missing: specify a selector, such as role:web`, place)
 	}
 }
 

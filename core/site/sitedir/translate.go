@@ -389,6 +389,11 @@ func (r *siteReader) settings(owner *site.Object, all *yamldoc.Node) []any {
 		switch {
 		case n.Tag == site.TagSetting && n.Kind == "object":
 			doc = r.value(n).(*ordered.Object)
+		case n.Tag == site.TagHosts && n.Kind == "object":
+			doc.SetValueForKey("hosts", n.Get("select").Text())
+			if publicKey := n.Get("publicKey").Text(); publicKey != "" {
+				doc.SetValueForKey("publicKey", publicKey)
+			}
 		// The tag's name without its "!" is the name of the API's field.
 		case n.Tag == site.TagHosts || n.Tag == site.TagSealed:
 			doc.SetValueForKey(n.Tag[1:], n.Text())

@@ -7,7 +7,10 @@ import { Tabs } from "./page.js";
 import { openScreenDialog } from "./screen.js";
 
 /** Says what a parameter has without a setting. */
-export const defaultText = ({ generate, value }) => (generate ? `generated, ${generate} characters` : brief(value));
+export function defaultText({ generate, value }) {
+  if (generate === "ssh") return "generated SSH key";
+  return generate ? `generated, ${generate} characters` : brief(value);
+}
 
 /** The button in a form that adds an application to the organization. onDone gets its name. */
 export function AddFromLibrary({ org, onDone }) {

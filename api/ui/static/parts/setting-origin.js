@@ -42,7 +42,8 @@ const maxHosts = 20;
 
 /** Returns the first hosts of a list, one per line. */
 function hostLines(hosts) {
-  const lines = hosts.slice(0, maxHosts).map(({ environment, name, address }) => `${environment}/${name} ${address}`);
+  const line = ({ environment, name, address, publicKey = "" }) => `${environment}/${name} ${address} ${publicKey}`;
+  const lines = hosts.slice(0, maxHosts).map((host) => line(host).trimEnd());
   return [...lines, ...(hosts.length > maxHosts ? [`and ${hosts.length - maxHosts} more`] : [])].join("\n");
 }
 

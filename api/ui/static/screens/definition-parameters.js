@@ -59,7 +59,13 @@ const generateField = {
   description: "Instead of a default, each host without a setting receives a random secret with this many characters.",
 };
 
-function parameterForm({ schema, raw, key }, generates) {
+const sshKeyField = {
+  type: "boolean",
+  pretty: "SSH key",
+  description: "Instead of a default, each host without a setting receives its own Ed25519 private key.",
+};
+
+function parameterForm({ schema, raw, key, sshKey }, generates) {
   const unknown = schema?.$unparsed !== undefined && { secret: true }; // it may be a secret's schema
   return formOf({
     key: textField("Key", {
@@ -73,7 +79,8 @@ function parameterForm({ schema, raw, key }, generates) {
     schema: raw ? { pretty: "Schema", description: "JSON Schema, draft 2020-12." } : builder(tidy(schema)),
     raw: { type: "boolean", pretty: "Edit the schema as JSON" },
     value: { ...tidy(schema), ...unknown, pretty: "Default", code: true, advanced: false, required: false },
-    ...(generates && { generate: generateField }),
+    ...(generates && { sshKey: sshKeyField }),
+    ...(generates && !sshKey && { generate: generateField }),
   });
 }
 
@@ -91,14 +98,15 @@ export default function Parameters({ path, doc, flags, writable }) {
           description,
           schema,
           value,
-          generate,
+          generate: generate === "ssh" ? undefined : generate,
+          sshKey: generate === "ssh",
         })),
       initial: { schema: { type: "string" } },
       schema: (value) =>
         isExpanded(doc)
           ? allowTemplates(parameterForm(value, true), { value: parameter?.value })
           : parameterForm(value),
-      toRequest: ({ key, name, description, schema, value, generate }) => ({
+      toRequest: ({ key, name, description, schema, value, generate, sshKey }) => ({
         // A secret default is absent for those who may not see it, and stays.
         body: {
           key,
@@ -106,7 +114,7 @@ export default function Parameters({ path, doc, flags, writable }) {
           description,
           schema: tidy(schema),
           value: value ?? (parameter?.value === undefined ? undefined : null),
-          generate: generate ?? (parameter?.generate && 0),
+          generate: sshKey ? "ssh" : (generate ?? (parameter?.generate && 0)),
         },
       }),
       command: definitionCommand("edit", flags),

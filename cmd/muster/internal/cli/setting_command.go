@@ -186,6 +186,7 @@ For passwords and keys, use muster secret set.`,
 				"store the value as JSON, even if it is a number such as 3.10 that templates print differently")
 			f.String("hosts", "", "make the value an automatically updated list of the hosts that match this `SELECTOR`, "+
 				"with their names, environments and addresses")
+			f.String("public-key", "", "with --hosts, add each host's public key for this `APPLICATION:PARAMETER`")
 			f.String("ref", "", "use the value that this other `KEY` has on each host")
 			f.StringP("file", "f", "", "read the whole setting, such as a link or a schema, from this JSON or YAML `FILE`")
 		},
@@ -295,6 +296,8 @@ func setSetting(s *session, op *client.Op) error {
 	switch {
 	case len(sources) > 1:
 		return usagef("pass --%s or --%s, not both", sources[0], sources[1])
+	case s.cmd.Flags().Changed("public-key") && !slices.Contains(sources, "hosts"):
+		return usagef("--public-key applies only to a host list: pass --hosts too")
 	case slices.Equal(sources, []string{"secret"}):
 		if err := s.fillSecret(&doc, *op); err != nil {
 			return err
@@ -315,6 +318,7 @@ func setSetting(s *session, op *client.Op) error {
 		return usagef("with --%s, Muster supplies the value: omit the value, --string and --json", sources[0])
 	case sources[0] == "hosts":
 		doc.Hosts = s.text("hosts")
+		doc.PublicKey = s.text("public-key")
 	case sources[0] == "ref":
 		doc.Value = model.Reference(s.text("ref"))
 	default:

@@ -100,7 +100,7 @@ func putPoisonedOrganization(tx *state.Tx) error {
 		state.Put(tx, &model.WorkflowRow{Object: object, Schedule: model.Schedule{Version: 1, Next: past}}),
 		state.Put(tx, &model.DeferredPlan{OrgID: id}),
 		state.Put(tx, &model.FactsRow{OrgID: id, HostID: id, Pending: true}),
-		state.Put(tx, &model.HostListRow{OrgID: id, Selector: "*"}),
+		state.Put(tx, &model.HostListRow{OrgID: id, ListSource: model.ListSource{Selector: "*"}}),
 		state.Put(tx, &model.RolloutRow{ID: id, OrgID: id, Active: true}),
 		state.Put(tx, &model.Change{ID: id + "1", OrgID: id, HostID: id, Done: true, RetryAt: past}),
 		state.Put(tx, &model.Change{ID: id + "2", OrgID: id, HostID: id, OrderNum: 1, Created: past}),
