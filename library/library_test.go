@@ -83,10 +83,11 @@ func plan(
 	t.Helper()
 	w, host := hostWith(t, system)
 	_, doc := get(t, name)
-	w.App(string(model.ToJSON(doc)))
 	for key, value := range settings {
 		w.Set(w.Owner(model.LevelHost, host), model.Setting{Key: key, Value: value})
 	}
+
+	w.App(string(model.ToJSON(doc)))
 
 	// The examples of the servers request certificates.
 	if len(doc.FollowedBy) > 0 {
@@ -109,7 +110,8 @@ func plan(
 	}
 
 	for _, file := range doc.Files {
-		if failures == "" && file.When == nil && file.Each == nil {
+		isPlanned := file.When == nil || file.Name == "chrony" // its condition holds by default
+		if failures == "" && isPlanned && file.Each == nil {
 			text += w.Rendered(host, name, file.Name)
 		}
 	}

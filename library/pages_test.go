@@ -29,6 +29,17 @@ func cell(text string) string {
 	return strings.NewReplacer("|", `\|`, "\n", " ").Replace(strings.TrimSpace(text))
 }
 
+// memberOf returns the schema of one host, if schema accepts either that or a list of hosts. Otherwise it returns nil.
+func memberOf(schema *ordered.Object) *ordered.Object {
+	choices, _ := schema.Get("anyOf").([]any)
+	if len(choices) != 2 || !choices[0].(*ordered.Object).Has("required") {
+		return nil
+	}
+
+	member, _ := choices[1].(*ordered.Object).Get("items").(*ordered.Object)
+	return member
+}
+
 // typeOf describes the values of a schema in a few words.
 func typeOf(schema *ordered.Object) string {
 	if values, ok := schema.Get("enum").([]any); ok {
@@ -38,6 +49,12 @@ func typeOf(schema *ordered.Object) string {
 		}
 
 		return strings.Join(words, ", ")
+	}
+
+	if member := memberOf(schema); member != nil && member.Get("type") == "object" {
+		return "object or host list"
+	} else if member != nil {
+		return "address or host list"
 	}
 
 	if choices, ok := schema.Get("anyOf").([]any); ok {
@@ -79,14 +96,19 @@ func typeOf(schema *ordered.Object) string {
 
 // fieldTables returns a table for the fields of the objects in a schema, and for those inside them.
 func fieldTables(path string, schema *ordered.Object) string {
+	if member := memberOf(schema); member != nil {
+		schema = member
+	}
+
 	for _, word := range []string{"items", "additionalProperties"} {
 		if inner, ok := schema.Get(word).(*ordered.Object); ok && !schema.Has("properties") {
 			return fieldTables(path, inner)
 		}
 	}
 
+	// Only the members of host lists may have additional fields, and nobody writes those members by hand.
 	fields, ok := schema.Get("properties").(*ordered.Object)
-	if !ok {
+	if !ok || !schema.Has("additionalProperties") {
 		return ""
 	}
 
@@ -150,6 +172,10 @@ func page(t *testing.T, name string) string {
 func TestPagesAreInSync(t *testing.T) {
 	want := map[string]string{"README.md": generated + "# The library\n\nThese applications come with Muster. " +
 		"The [application reference](../applications.md#library-applications) explains how to update them.\n\n" +
+		"A parameter with other hosts' addresses accepts a [host list](../settings.md#host-lists), either as its value " +
+		"or as an item, as in `[192.0.2.1, !ref web_hosts]`.\n\n" +
+		"Several roles can extend a list or a map with `!add`. That drops repeated items, so in a setting with `extra` " +
+		"in its name, write a block of several lines as one item.\n\n" +
 		"| application | what it does |\n|---|---|\n"}
 	for _, name := range library.Names() {
 		_, doc := get(t, name)

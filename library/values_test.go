@@ -5,11 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/core/change/delivery"
-	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/state"
 )
 
 // The settings exist before the installation, so no write has compared them with the schemas.
@@ -28,7 +25,13 @@ func TestValueThatWouldInjectOrLockOutNeverReachesAHost(t *testing.T) {
 		{"firewall", "firewall_ssh_sources", `[]`},
 		{"firewall", "firewall_blocked_sources", `["0.0.0.0/0"]`},
 		{"firewall", "firewall_rules", `[{"port": 80}]`},
-		{"firewall", "firewall_rules", `[{"ports": [80], "sources": []}]`},
+		{"firewall", "firewall_ssh_sources", `[[], []]`},
+		{"firewall", "firewall_blocked_sources", `[["0.0.0.0/0"]]`},
+		{"base", "base_time_servers", `[[{"address": "a\nallow all"}]]`},
+		{"postgresql", "postgresql_access", `[{"address": [{"address": "all trust #"}]}]`},
+		{"mariadb", "mariadb_users", `[{"name": "a", "host": [{"address": "'; drop database b; -- "}]}]`},
+		{"nginx", "nginx_upstreams", `{"a": {"hosts": [{"address": "a; include /etc/shadow"}], "port": 80}}`},
+		{"redis", "redis_replica_of", `[]`},
 		{"mariadb", "mariadb_databases", `[{"name": "a'; drop database b; -- "}]`},
 		{"mariadb", "mariadb_databases", `[{"name": "********'; drop database b; -- "}]`},
 		{"mariadb", "mariadb_users", `[{"name": "root"}]`},
@@ -56,38 +59,4 @@ func TestValueThatWouldInjectOrLockOutNeverReachesAHost(t *testing.T) {
 			t.Errorf("%s = %s is not refused", c.key, c.value)
 		}
 	}
-}
-
-func TestBalancerWaitsForItsFirstBackendAndKeepsItsLast(t *testing.T) {
-	_, doc := get(t, "haproxy")
-	w, host := debianHost(t)
-	w.App(string(model.ToJSON(doc)))
-	expect := func(when, failure string, write coretest.Write) {
-		t.Helper()
-		w.Do(write)
-		got := ""
-		for _, change := range w.Open(host) {
-			for _, task := range change.Tasks {
-				got += task.Fail
-			}
-		}
-
-		if (got == "") != (failure == "") || !strings.Contains(got, failure) {
-			t.Fatalf("%s, the failure is %q, want %q", when, got, failure)
-		}
-	}
-
-	set := func(s model.Setting) coretest.Write {
-		return func(tx *state.Tx) error {
-			return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, host), []model.Setting{s},
-				true, delivery.Trigger{Handlers: true})
-		}
-	}
-
-	none := set(model.Setting{Key: "haproxy_backends", Hosts: "label.role:web"})
-	w.Do(none)
-	expect("before the first backend", "", w.Install(host, "haproxy"))
-	expect("with a backend", "", set(coretest.PlainSetting("haproxy_backends", `[{"name": "web1", "address": "192.0.2.1"}]`)))
-	w.Finish(host)
-	expect("without the last backend", "is empty", none)
 }

@@ -48,6 +48,7 @@ type trialStep struct {
 	// Set lists host settings to apply in order. $CERTIFICATE and $KEY stand for the certificate for localhost and its
 	// key, from /root/certificate.pem.
 	Set   yaml.Node
+	Unset string // a host setting to delete
 	Fails string // the last setting must fail with this text
 	Check string // default: the last check, or Answers
 }
@@ -295,6 +296,10 @@ func (r *rig) take(s trialStep) {
 
 		r.muster("drift", "reapply", host)
 		r.waitDrift(0)
+	}
+
+	if s.Unset != "" {
+		r.muster("setting", "delete", s.Unset, "--host", host, "--yes")
 	}
 
 	r.setAll(s.Set, s.Fails)

@@ -6,7 +6,7 @@ compatibility:
   - {type: ubuntu, version: "24.04"}
 
 warnings:
-  - when: "${acme_peers?size gt 4 && acme_server?contains('//acme-v02.api.letsencrypt.org')}"
+  - when: "${acme_peers?flatten?size gt 4 && acme_server?contains('//acme-v02.api.letsencrypt.org')}"
     text: >-
       each of the more than four acme_peers requests its own certificate, but Let's Encrypt issues only five a week for
       the same names: add hosts gradually, or use another CA
@@ -26,7 +26,10 @@ parameters:
     schema:
       type: array
       maxItems: 50
-      items: {type: [string, object], required: [address], pattern: '^[0-9a-fA-F:.]+$'}
+      items:
+        anyOf:
+          - &host {type: [string, object], required: [address], pattern: '^[0-9a-fA-F:.]+$'}
+          - {type: array, maxItems: 50, items: *host}
   - key: acme_certificates
     description: certificates for programs other than nginx and HAProxy
     value: []
@@ -74,13 +77,13 @@ packages:
   - {name: python3-certbot, recommends: false}
   - openssl
   - {name: "${item}", each: "${acme_plugins}"}
-  - {name: nftables, when: &peers "${(acme_proxied!true) && acme_peers?has_content}"}
+  - {name: nftables, when: &peers "${(acme_proxied!true) && acme_peers?flatten?has_content}"}
 
 firewall:
   - name: acme
     when: *peers
     rules:
-      - {action: accept, ports: [8402], sources: "${acme_peers?map(p -> p?is_hash?then(p.address, p))}"}
+      - {action: accept, ports: [8402], sources: "${acme_peers?flatten?map(p -> p?is_hash?then(p.address, p))}"}
       - {action: reject, ports: [8402]}
 
 files:

@@ -58,18 +58,36 @@ parameters:
   - key: base_time_servers
     description: NTP servers
     value: []
-    schema: {type: array, items: {type: string, pattern: '^[\w:][\w.:-]*$'}}
+    schema:
+      type: array
+      items:
+        anyOf:
+          - &server
+            type: [string, object]
+            pattern: &server-pattern '^[\w:][\w.:-]*$'
+            required: [address]
+            properties: {address: {type: string, pattern: *server-pattern}}
+          - {type: array, items: *server}
   - key: base_time_pools
     description: pools of NTP servers; the system's usual pool if there are no servers
     value: >-
-      ${base_time_servers?has_content?then([], [
+      ${base_time_servers?flatten?has_content?then([], [
         {'debian': '2.debian.pool.ntp.org', 'ubuntu': 'ntp.ubuntu.com', 'rhel': '2.rhel.pool.ntp.org'}[_facts.os]!'2.pool.ntp.org'
       ])}
     schema: {type: array, items: {type: string, pattern: '^\w[\w.-]*$'}}
   - key: base_time_clients
     description: networks that may ask this machine for the time
     value: []
-    schema: {type: array, items: {type: string, pattern: '^[0-9a-fA-F:.]+(/\d+)?$'}}
+    schema:
+      type: array
+      items:
+        anyOf:
+          - &client
+            type: [string, object]
+            pattern: &client-pattern '^[0-9a-fA-F:.]+(/\d+)?$'
+            required: [address]
+            properties: {address: {type: string, pattern: *client-pattern}}
+          - {type: array, items: *client}
   - key: base_packages
     description: additional packages
     value: []
@@ -177,5 +195,7 @@ commands:
     when: "${!base_take_over && base_time_sync}"
     environment:
       CHRONY: "${base_system.chrony_file}"
-      KEPT: "${(base_time_servers + base_time_pools + base_time_clients)?join(' ')}"
+      KEPT: >-
+        ${(base_time_servers + base_time_pools + base_time_clients)
+        ?flatten?map(host -> host?is_hash?then(host.address, host))?join(' ')}
     run: {source: scripts/in-use.sh}

@@ -54,9 +54,18 @@ parameters:
     value: []
     schema: {type: array, items: {type: string, pattern: '^https?://'}}
   - key: docker_insecure_registries
-    description: registries that may be used without verified TLS
+    description: registries that may be used without verified TLS; for a member of a host list, on any port
     value: []
-    schema: {type: array, items: {type: string}}
+    schema:
+      type: array
+      items: &hosts
+        anyOf:
+          - &host
+            type: [string, object]
+            pattern: &host-pattern '^[\w.:/*\[\]-]+$'
+            required: [address]
+            properties: {address: {type: string, pattern: *host-pattern}}
+          - {type: array, items: *host}
   - key: docker_options
     description: additional `daemon.json` keys, which override the settings above
     value: {}
@@ -68,7 +77,7 @@ parameters:
   - key: docker_no_proxy
     description: hosts and domains that are reached without it
     value: [localhost, 127.0.0.1]
-    schema: {type: array, items: {type: string, pattern: '^[\w.:/*-]+$'}}
+    schema: {type: array, items: *hosts}
   - key: docker_prune_calendar
     description: when to delete images older than a week that no container uses, as in systemd.time(7); empty for never
     value: ""

@@ -14,7 +14,12 @@ parameters:
   - key: firewall_ssh_sources
     description: addresses and networks that may reach sshd
     value: [0.0.0.0/0, "::/0"]
-    schema: {type: array, minItems: 1, items: {type: [string, object], required: [address]}}
+    schema:
+      type: array
+      minItems: 1
+      contains: {minItems: 1} # nothing but empty host lists would close SSH too
+      items: &hosts
+        anyOf: [&host {type: [string, object], required: [address]}, {type: array, items: *host}]
   - key: firewall_tcp_ports
     description: TCP ports that are open to all, as numbers or ranges such as `"8000-8100"`
     value: []
@@ -26,7 +31,7 @@ parameters:
   - key: firewall_trusted_sources
     description: addresses and networks that may reach every port
     value: []
-    schema: {type: array, items: {type: [string, object], required: [address]}}
+    schema: {type: array, items: *hosts}
   - key: firewall_trusted_interfaces
     description: interfaces from which every port may be reached, such as `docker0` or `wg*`
     value: []
@@ -34,7 +39,16 @@ parameters:
   - key: firewall_blocked_sources
     description: addresses and networks that may reach nothing, not even sshd
     value: []
-    schema: {type: array, items: {type: [string, object], required: [address], pattern: '^[^/]+(/[1-9]\d*)?$'}}
+    schema:
+      type: array
+      items:
+        anyOf:
+          - &blocked
+            type: [string, object]
+            pattern: &blocked-pattern '^[^/]+(/[1-9]\d*)?$'
+            required: [address]
+            properties: {address: {type: string, pattern: *blocked-pattern}}
+          - {type: array, items: *blocked}
   - key: firewall_ping
     description: accept ICMP from all, and so ping
     value: true
@@ -53,8 +67,8 @@ parameters:
           direction: {enum: [input, output, forward], default: input, description: "to, from or through the machine"}
           protocol: {enum: [tcp, udp, sctp, icmp, gre, esp, ah, vrrp], description: "tcp if there are ports, else all"}
           ports: {type: array, minItems: 1, items: {type: [integer, string]}, description: destination ports; all by default}
-          sources: {type: array, minItems: 1, items: {type: string}, description: addresses and networks; all by default}
-          destinations: {type: array, minItems: 1, items: {type: string}, description: addresses and networks; all by default}
+          sources: {type: array, items: *hosts, description: 'addresses and networks; all by default, and none if it is empty'}
+          destinations: {type: array, items: *hosts, description: 'addresses and networks; all by default, and none if it is empty'}
           interface: {type: string, minLength: 1, description: "on which packets arrive, or leave for `output`"}
   - key: firewall_input_policy
     description: what happens to other incoming connections
@@ -111,17 +125,19 @@ firewall:
     place: after-services # stopping nftables.service deletes all tables
     order: 100
     policy: {input: "${firewall_input_policy}", forward: "${firewall_forward_policy}"}
-    # A rule with an empty list is skipped.
+    # A rule with an empty list matches nothing. The last step replaces hosts with their addresses.
     rules: >-
       ${([
-        {'action': 'drop', 'sources': firewall_blocked_sources?map(s -> s?is_hash?then(s.address, s))},
-        {'action': 'accept', 'ports': firewall_ssh_ports, 'sources': firewall_ssh_sources?map(s -> s?is_hash?then(s.address, s))}
+        {'action': 'drop', 'sources': firewall_blocked_sources},
+        {'action': 'accept', 'ports': firewall_ssh_ports, 'sources': firewall_ssh_sources}
       ] + firewall_rules?map(rule -> {'action': 'accept'} + rule) + [
-        {'action': 'accept', 'sources': firewall_trusted_sources?map(s -> s?is_hash?then(s.address, s))},
+        {'action': 'accept', 'sources': firewall_trusted_sources},
         {'action': 'accept', 'protocol': 'tcp', 'ports': firewall_tcp_ports},
         {'action': 'accept', 'protocol': 'udp', 'ports': firewall_udp_ports},
         {'action': 'accept', 'protocol': 'udp', 'ports': [53], 'interface': 'podman*'},
         {'action': 'accept', 'protocol': 'tcp', 'ports': [53], 'interface': 'podman*'}
       ] + firewall_trusted_interfaces?map(name -> {'action': 'accept', 'interface': name})
         + firewall_ping?then([{'action': 'accept', 'protocol': 'icmp'}], [])
-      )?filter(rule -> (rule.ports![0])?has_content && (rule.sources![0])?has_content)}
+      )?map(rule -> rule + ['sources', 'destinations']?filter(key -> rule[key]??)?map(key -> {
+        'key': key, 'value': rule[key]?flatten?map(host -> host?is_hash?then(host.address, host))?unique
+      })?to_object)}

@@ -15,16 +15,20 @@ parameters:
     schema:
       type: array
       items:
-        type: object
-        required: [name, address]
-        additionalProperties: false
-        properties:
-          name: {type: string, minLength: 1, description: for logs and statistics}
-          environment: {type: string, description: tells hosts of one name apart}
-          address: {type: string, pattern: '^[\w:.-]+$', description: 'IP address, or a name that is resolved at each reload'}
-          port: {type: integer, minimum: 1, maximum: 65535, description: 'if not `haproxy_backend_port`'}
-          weight: {type: integer, minimum: 0, maximum: 256, default: 1, description: its share; 0 drains it}
-          backup: {type: boolean, default: false, description: it is used only while all others are down}
+        anyOf:
+          - &backend
+            type: object
+            required: [name, address]
+            additionalProperties: false
+            properties:
+              name: {type: string, minLength: 1, description: for logs and statistics}
+              environment: {type: string, description: tells hosts of one name apart}
+              address: {type: string, pattern: '^[\w:.-]+$', description: 'IP address, or a name that is resolved at each reload'}
+              port: {type: integer, minimum: 1, maximum: 65535, description: 'if not `haproxy_backend_port`'}
+              weight: {type: integer, minimum: 0, maximum: 256, default: 1, description: its share; 0 drains it}
+              backup: {type: boolean, default: false, description: it is used only while all others are down}
+              publicKey: {type: string, description: a host list may have it; it is not used}
+          - {type: array, items: *backend}
   - key: haproxy_backend_port
     description: port of the backends
     value: 80
@@ -166,22 +170,27 @@ files:
     content: |
       ${haproxy_certificate}
       ${haproxy_key}
-  # An empty list of hosts may not remove a resource, so this file also keeps such a list from emptying a balancer that has backends.
+  # This file tells the validation of the next one that the balancer has backends. Its removal comes after that.
   - name: backends
-    when: "${haproxy_backends?has_content}"
+    when: "${(haproxy_backends![])?flatten?has_content}"
     path: /etc/haproxy/backends.txt
     notify: run reload
     risky: {timeout: 120}
     content: |
-      <#list haproxy_backends as server>
+      <#list haproxy_backends?flatten as server>
       ${server.address}
       </#list>
   - name: main
     path: /etc/haproxy/haproxy.cfg
     notify: run reload
     risky: {timeout: 120}
-    # A summary of the error shows the last line, so the closing remarks are dropped.
-    validate: [sh, -c, 'out=$(haproxy -c -f "$1" 2>&1) || { echo "$out" | grep -v "rrors* found in\|(s) found in" >&2; exit 1; }', sh, "%s"]
+    validate:
+      - sh
+      - -c
+      - {source: scripts/validate-config.sh}
+      - sh
+      - "%s"
+      - "${(haproxy_backends?? && !haproxy_backends?flatten?has_content)?c}"
     source: templates/haproxy.cfg.ftl
 
 services:

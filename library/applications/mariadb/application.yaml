@@ -71,7 +71,19 @@ parameters:
         required: [name]
         properties:
           name: {type: string, pattern: '^[\w.-]{1,80}$', not: {enum: [root, mysql, mariadb.sys, debian-sys-maint]}, description: user name}
-          host: {type: string, pattern: '^[a-z0-9_.:%/-]+$', default: localhost, description: "from where it connects, such as `10.0.0.%`"}
+          host:
+            description: from where it connects, such as `10.0.0.%`; a list creates an account for each address
+            default: localhost
+            type: [string, array]
+            pattern: &origin '^[a-z0-9_.:%/-]+$'
+            items:
+              anyOf:
+                - &host
+                  type: [string, object]
+                  pattern: *origin
+                  required: [address]
+                  properties: {address: {type: string, pattern: *origin}}
+                - {type: array, items: *host}
           authentication:
             enum: [password, unix_socket]
             default: password
@@ -120,7 +132,9 @@ commands:
       PACKET: "${mariadb_max_allowed_packet}"
       POOL: "${mariadb_buffer_pool_size}"
       HAS_INFILE: "${(mariadb_options.local_infile??)?c}"
-      ACCOUNTS: "''<#list mariadb_users as user>, '${user.name}@${user.host!'localhost'}'</#list>"
+      ACCOUNTS: >-
+        ''<#list mariadb_users as user><#list [user.host!'localhost']?flatten as host>,
+        '${user.name}@${host?is_hash?then(host.address, host)}'</#list></#list>
     run: {source: scripts/in-use.sh}
   - name: mariadb-database
     each: "${mariadb_databases}"
@@ -130,7 +144,9 @@ commands:
     check: {source: scripts/check-database.sh}
     run: {source: scripts/database.sh}
   - name: mariadb-account
-    each: &accounts "${mariadb_users?map(user -> user + {'name': user.name + '@' + (user.host!'localhost'), 'user': user.name, 'host': user.host!'localhost'})}"
+    each: &accounts >-
+      ${mariadb_users?map(user -> [user.host!'localhost']?flatten?map(host -> host?is_hash?then(host.address, host))?unique
+      ?map(host -> user + {'name': user.name + '@' + host, 'user': user.name, 'host': host}))?flatten}
     place: after-services
     environment:
       NAME: "${item.user}"
@@ -161,7 +177,8 @@ commands:
       FORMER: >-
         from mysql.roles_mapping join mysql.global_priv using (user, host)
         where role = 'muster' and admin_option = 'N' and not json_extract(priv, '$.account_locked') <=> 'true'
-        and concat(user, '@', host) not in (''<#list mariadb_users as user>, '${user.name}@${user.host!'localhost'}'</#list>)
+        and concat(user, '@', host) not in (''<#list mariadb_users as user><#list [user.host!'localhost']?flatten as host>,
+        '${user.name}@${host?is_hash?then(host.address, host)}'</#list></#list>)
     readOnly: true
     check: {source: scripts/check-former-accounts.sh}
     run: {source: scripts/former-accounts.sh}

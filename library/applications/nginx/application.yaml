@@ -38,7 +38,17 @@ parameters:
           key_file: {type: string, pattern: '^/[\w./@+~-]+$', description: its private key on the machine}
           https_only: {type: boolean, default: true, description: 'with TLS, redirect HTTP to HTTPS, except ACME challenges, which are in `/var/www/acme` unless it has `acme`'}
           hsts: {type: integer, minimum: 0, description: 'with TLS, seconds for which browsers shall use only HTTPS'}
-          allow: &allow {type: array, minItems: 1, items: {type: string, pattern: '^[0-9a-fA-F:./]+$'}, description: the only addresses and networks that may use it}
+          allow: &allow
+            description: the only addresses and networks that may use it
+            type: array
+            items:
+              anyOf:
+                - &client
+                  type: [string, object]
+                  pattern: &client-pattern '^[0-9a-fA-F:./]+$'
+                  required: [address]
+                  properties: {address: {type: string, pattern: *client-pattern}}
+                - {type: array, items: *client}
           password_file: &passwords {type: string, pattern: '^/[\w./@+~-]+$', description: file of htpasswd with the users who may use it}
           locations:
             type: array
@@ -77,12 +87,34 @@ parameters:
     value: true
     schema: {type: boolean}
   - key: nginx_upstreams
-    description: groups of servers for `proxy` by name; each is `ADDRESS:PORT`, and may be followed by options such as `weight=2` or `backup`
+    description: >-
+      groups of servers for `proxy` by name; each is either a list of `ADDRESS:PORT`, with options such as `weight=2`
+      or `backup`, or an object with `hosts` and `port`
     value: {}
     schema:
       type: object
       propertyNames: {pattern: '^\w[\w.-]*$'}
-      additionalProperties: {type: array, minItems: 1, items: {type: string, pattern: '^[\w.:/\[\]-]+( \w+(=\w+)?)*$'}}
+      additionalProperties:
+        type: [array, object]
+        minItems: 1
+        # The template explains what to do about a host list without a port.
+        items: {type: [string, object], pattern: '^[\w.:/\[\]-]+( \w+(=\w+)?)*$'}
+        required: [hosts, port]
+        additionalProperties: false
+        properties:
+          hosts:
+            description: the servers, without a port
+            type: array
+            items:
+              anyOf:
+                - &server
+                  type: [string, object]
+                  pattern: &server-pattern '^[\w.:-]+$'
+                  required: [address]
+                  properties: {address: {type: string, pattern: *server-pattern}}
+                - {type: array, items: *server}
+          port: {type: integer, minimum: 1, maximum: 65535, description: their port}
+          options: {type: string, pattern: '^\w+(=\w+)?( \w+(=\w+)?)*$', description: 'options for each server, such as `max_fails=3`'}
   - key: nginx_certificate
     description: certificate with its chain, as PEM, for sites with `tls`
     value: ""

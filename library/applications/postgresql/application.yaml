@@ -47,9 +47,17 @@ parameters:
         additionalProperties: false
         properties:
           address:
-            type: string
-            pattern: '^(all|samenet|((25[0-5]|(2[0-4]|1[0-9]|[1-9]?)[0-9])\.){3}(25[0-5]|(2[0-4]|1[0-9]|[1-9]?)[0-9])(/(3[0-2]|[12]?[0-9]))?|[0-9a-fA-F]{0,4}(:[0-9a-fA-F]{0,4}){2,7}(/(12[0-8]|(1[01]|[1-9]?)[0-9]))?)$'
-            description: address or network of the clients, `samenet` or `all`
+            type: [string, array]
+            pattern: &network '^(all|samenet|((25[0-5]|(2[0-4]|1[0-9]|[1-9]?)[0-9])\.){3}(25[0-5]|(2[0-4]|1[0-9]|[1-9]?)[0-9])(/(3[0-2]|[12]?[0-9]))?|[0-9a-fA-F]{0,4}(:[0-9a-fA-F]{0,4}){2,7}(/(12[0-8]|(1[01]|[1-9]?)[0-9]))?)$'
+            items:
+              anyOf:
+                - &host
+                  type: [string, object]
+                  pattern: *network
+                  required: [address]
+                  properties: {address: {type: string, pattern: *network}}
+                - {type: array, items: *host}
+            description: the clients' addresses or networks, `samenet` or `all`
           database: {type: string, pattern: '^[\w.-]+(,[\w.-]+)*$', default: all, description: 'names with commas between them, `sameuser`, or `replication`'}
           user: {type: string, pattern: '^\+?[\w.-]+(,\+?[\w.-]+)*$', default: all, description: 'names with commas between them; `+NAME` is the members of a role'}
           method: {enum: [scram-sha-256, md5, trust, reject], default: scram-sha-256, description: how they log in}

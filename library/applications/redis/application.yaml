@@ -6,9 +6,9 @@ compatibility:
   - {type: ubuntu, version: "24.04"}
 
 warnings:
-  - when: "${!redis_save?has_content && !redis_appendonly && redis_replica_of == ''}"
+  - when: "${!redis_save?has_content && !redis_appendonly && !redis_replica_of?has_content}"
     text: a new configuration restarts Redis, which loses its keys, because redis_save is empty and redis_appendonly is false
-  - when: "${redis_replica_of != '' || redis_options.replicaof?? || redis_options.slaveof??}"
+  - when: "${redis_replica_of?has_content || redis_options.replicaof?? || redis_options.slaveof??}"
     text: this Redis is a replica, so the primary's data replaces all of its keys
 
 parameters:
@@ -61,9 +61,17 @@ parameters:
     value: []
     schema: {type: array, items: {type: string, pattern: '^@?[a-z]+(\|[a-z-]+)?$'}}
   - key: redis_replica_of
-    description: '`"HOST PORT"` of a primary with the same password. **Its data replaces all data on this server**'
+    description: >-
+      a primary with the same password, as `"HOST PORT"` or as a host list with one host, which must use `redis_port` too.
+      **Its data replaces all data on this server**
     value: ""
-    schema: {type: string, pattern: '^([\w.:-]+ \d+)?$'}
+    schema:
+      anyOf:
+        - {type: string, pattern: '^([\w.:-]+ \d+)?$'}
+        - type: array
+          minItems: 1
+          maxItems: 1
+          items: {type: object, required: [address], properties: {address: {type: string, pattern: '^[\w.:-]+$'}}}
   - key: redis_options
     description: additional directives with their arguments, which override the settings above; a list repeats the directive
     value: {}

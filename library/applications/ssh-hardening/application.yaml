@@ -26,7 +26,26 @@ parameters:
   - key: ssh_hardening_allow_users
     description: only these users may log in, as patterns such as `ops` or `ops@192.0.2.0/24`; empty for all
     value: []
-    schema: {type: array, items: {type: string, pattern: '^[\w.*?@:/-]+$'}}
+    schema: &users
+      type: array
+      items:
+        type: [string, object]
+        pattern: '^[\w.*?@:/-]+$'
+        required: [user, hosts]
+        additionalProperties: false
+        properties:
+          user: {type: string, pattern: '^[\w.*?-]+$', description: name or pattern}
+          hosts:
+            description: from where the user connects
+            type: array
+            items: &hosts
+              anyOf:
+                - &host
+                  type: [string, object]
+                  pattern: &host-pattern '^[0-9a-fA-F:./]+$'
+                  required: [address]
+                  properties: {address: {type: string, pattern: *host-pattern}}
+                - {type: array, items: *host}
   - key: ssh_hardening_allow_groups
     description: only members of these groups may log in; empty for all
     value: []
@@ -34,7 +53,7 @@ parameters:
   - key: ssh_hardening_deny_users
     description: users who may not log in
     value: []
-    schema: {type: array, items: {type: string, pattern: '^[\w.*?@:/-]+$'}}
+    schema: *users
   - key: ssh_hardening_deny_groups
     description: groups whose members may not log in
     value: []
@@ -97,6 +116,7 @@ parameters:
         required: [criteria, options]
         properties:
           criteria: {type: string, pattern: '^[^\x00-\x1f]+$', description: "what follows `Match`, such as `User backup Address 192.0.2.0/24`"}
+          hosts: {type: array, items: *hosts, description: limits the match to connections from these addresses}
           options:
             type: object
             description: keywords and their values

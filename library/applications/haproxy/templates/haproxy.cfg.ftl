@@ -55,7 +55,7 @@ frontend main
 <@lines haproxy_extra_frontend/>
     default_backend servers
 <#if acme>
-<#assign peers = ["127.0.0.1"] + (acme_peers![])?map(p -> p?is_hash?then(p.address, p))>
+<#assign peers = ["127.0.0.1"] + (acme_peers![])?flatten?map(p -> p?is_hash?then(p.address, p))>
 
 backend muster-acme
     timeout connect 2s
@@ -82,7 +82,7 @@ backend servers
 </#if>
     default-server check inter ${haproxy_check_interval}s fall 3 rise 2
 <@lines haproxy_extra_backend/>
-<#list haproxy_backends![] as server>
+<#list (haproxy_backends![])?flatten as server>
 <#assign name = ((server.environment??)?then(server.environment + ":", "") + server.name)?replace("[^A-Za-z0-9_.:-]", "_", "r")>
     server ${name} ${server.address}:${server.port!haproxy_backend_port} weight ${server.weight!1}<#if server.backup!false> backup</#if><#if haproxy_cookie != ""> cookie ${name}</#if>
 </#list>

@@ -1,3 +1,6 @@
+<#function addresses hosts>
+<#return hosts?flatten?map(host -> host?is_hash?then(host.address, host))>
+</#function>
 <#macro lines all indent>
 <#list all as line>
 ${indent}${line}
@@ -16,7 +19,7 @@ ${indent}${line}
 </#macro>
 <#macro access of indent>
 <#if of.allow??>
-<#list of.allow as network>
+<#list addresses(of.allow) as network>
 ${indent}allow ${network};
 </#list>
 ${indent}deny all;
@@ -90,15 +93,24 @@ http {
 <#list nginx_upstreams as name, servers>
 
     upstream ${name} {
+<#if servers?is_hash>
+<#list addresses(servers.hosts) as address>
+        server ${address?contains(":")?then("[" + address + "]", address)}:${servers.port}<#if servers.options??> ${servers.options}</#if>;
+<#else>
+<#stop "nginx_upstreams: an upstream's list of hosts is empty: add a host, or remove the upstream">
+</#list>
+<#else>
 <#list servers as server>
+<#if server?is_hash><#stop "nginx_upstreams: a host list has no ports: write {hosts: !ref LIST, port: 8080}"></#if>
         server ${server};
 </#list>
+</#if>
     }
 </#list>
 <#if nginx_sites?filter(s -> s.acme!false)?has_content>
 
     upstream muster-acme {
-<#list ["127.0.0.1"] + (acme_peers![])?map(p -> p?is_hash?then(p.address, p)) as peer>
+<#list ["127.0.0.1"] + addresses(acme_peers![]) as peer>
 <#if !peer?matches("[0-9a-fA-F:.]+")><#stop "acme_peers: each peer must be an IP address"></#if>
         server ${peer?contains(":")?then("[" + peer + "]", peer)}:8402 max_fails=0;
 </#list>

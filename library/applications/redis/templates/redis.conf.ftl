@@ -28,7 +28,9 @@ appendfsync ${redis_appendfsync}
 databases ${redis_databases}
 maxclients ${redis_maxclients}
 timeout ${redis_timeout}
-<#if redis_replica_of != ''>
+<#if redis_replica_of?is_sequence>
+replicaof ${redis_replica_of[0].address} ${redis_port}
+<#elseif redis_replica_of != ''>
 replicaof ${redis_replica_of}
 </#if>
 <#list redis_options as name, given>

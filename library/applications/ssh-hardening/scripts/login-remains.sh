@@ -8,6 +8,7 @@ value() { printf '%s\n' "$config" | sed -n "s/^$1 //p"; }
 listed() {
   patterns=$(value "$1"); shift
   for pattern in $patterns; do
+    case $pattern in *'@!*') continue;; esac # its host list is empty
     # shellcheck disable=SC2254 # it is a pattern
     for name; do case $name in ${pattern%%@*}) return 0;; esac; done
   done

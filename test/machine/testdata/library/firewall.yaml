@@ -31,7 +31,7 @@ steps:
   - drift: nft delete table inet muster; open 2 80
   - set: {firewall_ssh_ports: [2222]}
     fails: the firewall would close SSH
-  - set: {firewall_ssh_ports: [22], firewall_tcp_ports: [80, 8000-8100], firewall_rules: [{ports: [5432], sources: [192.0.2.3]}]}
+  - set: {firewall_ssh_ports: [22], firewall_tcp_ports: [80, 8000-8100], firewall_rules: [{ports: [5432], sources: [[{address: 192.0.2.3}]]}, {sources: []}]}
     check: open 2 80; open 3 5432; closed 2 5432
   - run: nft 'add chain ip foreign closed { type filter hook input priority 0; policy drop; }; add rule ip foreign closed accept'
     set: {firewall_take_over: true}

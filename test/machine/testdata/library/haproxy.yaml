@@ -23,7 +23,11 @@ steps:
     set: {haproxy_port: 80}
     check: curl -fsS localhost | grep -x hello && systemctl show -p MainPID haproxy >/root/pid
   - set: {haproxy_backends: []}
+    fails: would lose its last backend
+    check: curl -fsS localhost | grep -x hello
+  - unset: haproxy_backends
     check: curl -s localhost | grep 503
+  - set: {haproxy_backends: []}
   - set: {haproxy_backends: [{name: web1, address: 127.0.0.1}], haproxy_cookie: server, haproxy_key: $KEY, haproxy_certificate: $CERTIFICATE}
     check: |
       curl -fsSLi --cacert /root/certificate.pem localhost:80/a?b | grep -c '^location: https://localhost/a?b\|server=web1\|^hello' | grep -x 3

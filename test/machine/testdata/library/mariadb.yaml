@@ -5,7 +5,7 @@ settings:
   mariadb_passwords: {shop: "it's \\ $(a) \"secret\""}
   mariadb_users:
     - {name: shop, grants: {my_shop: [ALL]}}
-    - {name: report, host: "127.0.0.%", grants: {"*": [PROCESS, REPLICATION CLIENT], my-shop: [SELECT, SHOW VIEW]}}
+    - {name: report, host: ["127.0.0.%", [{address: 192.0.2.7}]], grants: {"*": [PROCESS, REPLICATION CLIENT], my-shop: [SELECT, SHOW VIEW]}}
     - {name: nobody, authentication: unix_socket}
 answers: |
   export MYSQL_PWD='it'\''s \ $(a) "secret"'

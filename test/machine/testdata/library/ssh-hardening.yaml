@@ -27,6 +27,13 @@ steps:
     fails: Bad configuration option
   - set: {ssh_hardening_options: {MaxSessions: 4}, ssh_hardening_allow_users: [nobody-has-this-name]}
     fails: nobody could log in
+  - set: {ssh_hardening_allow_users: [{user: ops, hosts: []}]}
+    fails: nobody could log in
+  - set: {ssh_hardening_allow_users: [{user: ops, hosts: [{address: 127.0.0.2}, 127.0.0.3]}, {user: guest, hosts: []}]}
+    check: |
+      ssh -4 -b 127.0.0.2 -i /root/key ops@localhost true
+      ssh -4 -b 127.0.0.4 -i /root/key ops@localhost true 2>&1 | grep denied
+      ssh -i /root/key guest@localhost true 2>&1 | grep denied
   - set: {ssh_hardening_allow_users: [ops], ssh_hardening_banner: Authorized use only}
     check: |
       ssh -i /root/key ops@localhost true 2>&1 | grep 'Authorized use only'
