@@ -197,6 +197,34 @@ func TestHostKeepsTwoApplicationsThatReturnInSeparateRollouts(t *testing.T) {
 	})
 }
 
+func TestEditOnTopOfACanceledRevisionKeepsAnAssignedApplication(t *testing.T) {
+	for _, way := range []string{"at once", "in waves", "deferred", "without a site", "offline"} {
+		t.Run(way, func(t *testing.T) {
+			s := newShop(t)
+			moved := apply(updateRole("base", "*"), assignToWeb("web", "motd"), set(org, "w", "w2"))
+			s.do(control(s.pauseAfter(s.p1, moved), "cancel"))
+			s.forget()
+
+			s.deferPlans = way == "deferred"
+			s.setOffline(s.p1, way == "offline")
+			switch leave := setTier(s.p1, "none"); way {
+			case "in waves":
+				s.do(apply(leave).with("batch=1"))
+			case "without a site":
+				s.do(leave)
+			default:
+				s.do(apply(leave))
+			}
+
+			s.reconnectAll()
+			s.expectKept()
+			s.expectNever("install-motd", s.p1)
+			s.expectRuns(s.p1, "uninstall-web", 1)
+			s.expectFile("motd", s.p2.files[fileOf("motd")], s.p1)
+		})
+	}
+}
+
 func TestApplicationThatMovesToAnotherRoleInTwoRolloutsIsKept(t *testing.T) {
 	for _, waves := range []string{"", "batch=1"} {
 		for verb, uninstalls := range map[string]int{"resume": 0, "cancel": 1} {

@@ -138,6 +138,10 @@ func (p *hostPlanner) plan(own *move) error {
 	}
 
 	moves = slices.DeleteFunc(moves, func(m *move) bool { return m.rowsFor(p.tx, p.hostID) == nil })
+	if moves, err = p.withdrawBeforeRemoval(moves); err != nil {
+		return err
+	}
+
 	for len(moves) > 0 {
 		// A move that sends nothing, or that must release nothing, is planned alone. The moves after it are hidden
 		// meanwhile, or they would share its restriction.

@@ -648,36 +648,6 @@ func checkMayDismiss(r state.Reader, orgID, hostID string) error {
 	return nil
 }
 
-// Withdraw takes the canceled revisions of some rollouts out of a host's view, and plans its change. That change also
-// finishes failed work.
-func Withdraw(tx *state.Tx, host *model.HostRow, rollouts []string, finish model.FailedWork) error {
-	if err := CatchUp(tx, host.ID); err != nil {
-		return err
-	}
-
-	m := &move{orgID: host.OrgID, rows: &state.RowSet{}}
-	position := &model.PositionRow{HostID: host.ID, Ahead: revision.PositionOf(tx, host.ID)}
-	for _, u := range revision.Withdrawable(tx, host.OrgID) {
-		if slices.Contains(rollouts, u.Rollout) {
-			m.rows.Capture(revision.ViewOf(tx, host.ID), revision.RowsOf(tx, u)...)
-			position.Ahead = without(position.Ahead, []string{u.Rollout})
-		}
-	}
-
-	if err := state.Put(tx, position); err != nil {
-		return err
-	}
-
-	is := revision.ViewOf(tx, host.ID)
-	m.delta = revision.DeltaOf(is.Earlier(m.rows), is, host.OrgID, m.rows.Names())
-	p := hostPlanner{tx: tx, hostID: host.ID, finish: finish}
-	if err := p.plan(m); err != nil {
-		return err
-	}
-
-	return retryActions(tx, host, finish)
-}
-
 // Release makes the revisions of ro the state for new hosts. Hosts that have missed their turn get a change that waits
 // for one. The caller stores ro.
 func Release(tx *state.Tx, ro *model.RolloutRow) error {
