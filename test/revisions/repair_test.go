@@ -143,6 +143,21 @@ func TestRebuiltCanaryTriesTheCorrection(t *testing.T) {
 	s.expectFile("web", "T1 v2 w2", s.prodHosts()...)
 }
 
+func TestOneApplyContinuesARolloutWhoseWitnessNeedsAnotherRetry(t *testing.T) {
+	s := newShop(t)
+	s.do(apply(setTier(s.p1, "none")))
+
+	// p1 has web only through the first rollout, and loses both rollouts when it is rebuilt.
+	s.p1.brokenCommand = "install-web"
+	s.do(apply(setTier(s.p1, "web"), setTier(s.p3, "none")).with("canary=p1"))
+	s.do(apply(setTemplate("web", "T2")).with("canary=p1"))
+	s.p1.brokenCommand = ""
+	s.rebuild(s.p1)
+	s.do(apply())
+	s.expectFile("web", "T2", s.p1, s.p2)
+	s.expectRepairs(apply())
+}
+
 func TestApplyRepeatsTheCheckOfARolloutThatHasEnded(t *testing.T) {
 	s := newShop(t)
 	s.setOffline(s.p1, true)

@@ -313,6 +313,44 @@ func (s status) followsAnother(r state.Reader) bool {
 	})
 }
 
+// followersOfRetry returns the IDs of the running rollouts that wait for a retry of s which has just turned out to lack
+// a witness. It returns none if that was known before, so that two rollouts can't keep yielding to each other.
+func (s status) followersOfRetry(r state.Reader) (ids []string) {
+	if !s.Continues || s.StoppedBy(model.StopUntried) {
+		return nil
+	}
+
+	for _, other := range state.List[model.RolloutRow](r, model.ActiveRolloutsOf(s.OrgID)) {
+		if slices.Contains(other.After, s.ID) && load(r, other).state() == model.RolloutRunning {
+			ids = append(ids, other.ID)
+		}
+	}
+
+	return ids
+}
+
+// requeueBehind returns the step that lets the followers of a retried rollout go first, because they may bring a host
+// the values that none has passed. The rollout keeps its chance to continue until they are done.
+func requeueBehind(ro *model.RolloutRow, followers []string) step {
+	ro.Continues = true
+	ro.After = model.Union(ro.After, followers)
+	return step{rollout: ro, write: func(tx *state.Tx) error {
+		for _, id := range followers {
+			follower, ok := state.Edit[model.RolloutRow](tx, model.RolloutKey(ro.OrgID, id))
+			if !ok {
+				continue
+			}
+
+			follower.After = slicesx.Filter(follower.After, func(earlier string) bool { return earlier != ro.ID })
+			if err := state.Put(tx, follower); err != nil {
+				return err
+			}
+		}
+
+		return nil
+	}}
+}
+
 // awaitsHostLists reports whether a repair that follows edits has to wait for a host list. A list follows its members
 // with a delay, and its old value may be the reason why a host has failed.
 func (s status) awaitsHostLists(r state.Reader) bool {

@@ -281,6 +281,9 @@ func (s status) reviewStop(r state.Reader, due *stop) step {
 		ro.Reason = ""
 	case barReason() != "":
 		ro.Stop(model.StopUntried, barReason())
+		if followers := s.followersOfRetry(r); len(followers) > 0 {
+			return requeueBehind(&ro, followers)
+		}
 	case s.isAskedToContinue(r):
 		ro.Halt = ""
 		ro.Reason = ""
