@@ -100,6 +100,18 @@ func AwaitedRollout(r state.Reader, hostID string) *model.RolloutRow {
 // LeavingReason is what a host waits for while it leaves its host lists before its turn.
 const LeavingReason = "waits until the hosts that read its host lists have removed it"
 
+// EnteringReason is what a host waits for while it enters the host lists that it reads itself.
+const EnteringReason = "waits to enter the host lists that it reads"
+
+// ListWaitReason returns what a host whose row is marked as Leaving waits for.
+func ListWaitReason(row *model.RolloutHostRow) string {
+	if row.Order != nil && len(row.Order.Leaves) == 0 {
+		return EnteringReason
+	}
+
+	return LeavingReason
+}
+
 // TurnWaitReason says why a host that is waiting for its turn in a rollout doesn't have it yet.
 func TurnWaitReason(r state.Reader, ro *model.RolloutRow, hostID string) string {
 	if halt := ro.HaltIn(r.Epoch()); halt != "" {
@@ -113,7 +125,7 @@ func TurnWaitReason(r state.Reader, ro *model.RolloutRow, hostID string) string 
 	}
 
 	if row.Leaving {
-		return LeavingReason
+		return ListWaitReason(row)
 	}
 
 	if why := agents.OnceWaitReason(r, hostID, row.Once); why != "" || row.Order == nil {

@@ -15,7 +15,7 @@ applications:
         image: registry.example.org/shop:1.0
         ports: ["127.0.0.1:8080:8080"]
         environment:
-          PGHOST: ${(databases[0].address)!''}
+          PGHOST: ${databases[0].address}
           PGUSER: shop
           PGPASSWORD: ${db_password}
         health: wget -qO- http://127.0.0.1:8080/

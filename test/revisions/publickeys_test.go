@@ -31,6 +31,7 @@ func (s *shop) addBackupServer(selector string) *machine {
 	// A handler would fail whenever a random key happens to contain the word "bad".
 	server := application("lb")
 	delete(server, "handlers")
+	delete(server, "resources")
 	s.do(site(
 		createApplication(server), setTemplate("lb", "keys<#list peers as peer> ${peer.publicKey}</#list>"),
 		createRole("lb", "label.tier:lb", "lb"), listKeys(selector, "backup:backup_key"),
@@ -105,6 +106,7 @@ func TestMistakesWithPublicKeysAreRefused(t *testing.T) {
 		{site(listKeys("role:web", "web:v")), `no parameter "v" with generate: ssh`},
 		{setSecret(s.p1.path(), "backup_key", "hunter2"), "not an Ed25519 private key"},
 		{setSecret(s.p1.path(), "backup:backup_key", "hunter2"), "not an Ed25519 private key"},
+		{setTemplate("backup", "nothing"), "never reads"},
 		{request{"PUT", parameter, object{"generate": 32}}, "would no longer work"},
 		{request{"PUT", parameter, object{"generate": -1}}, "generate must be ssh, or a length"},
 		{request{"PUT", org + "/applications/backup", object{"name": "other"}}, "would no longer work"},

@@ -20,13 +20,15 @@ func mayNeedOrder(r state.Reader, diff revision.Diff) bool {
 		return true
 	}
 
-	// A host can lose a role or leave a list only through one of these rows.
-	var roles, hosts, installations int
+	// A host can lose a role or enter or leave a list only through one of these rows.
+	var roles, newRoles, hosts, installations int
 	for _, name := range diff.Names() {
 		switch model.Level(name.Table) {
 		case model.LevelRole:
 			if diff.Before.Row(r, name) != nil {
 				roles++
+			} else {
+				newRoles++
 			}
 		case model.LevelHost:
 			hosts++
@@ -39,7 +41,7 @@ func mayNeedOrder(r state.Reader, diff revision.Diff) bool {
 		return true
 	}
 
-	return hosts+installations > 0 && hasHostListInAnyView(r, diff.OrgID)
+	return newRoles+hosts+installations > 0 && hasHostListInAnyView(r, diff.OrgID)
 }
 
 // hasHostListInAnyView reports whether some host may read a host list. A list that was deleted from the latest state
@@ -81,9 +83,10 @@ func (o *Roster) OrderIn(ro *model.RolloutRow, hostID string) *model.HostOrder {
 		Gains:  without(next.Roles, old.Roles),
 		Loses:  without(old.Roles, next.Roles),
 		Leaves: o.listsLeft(was, is, u, next.AppIDs),
+		Enters: o.listsEntered(was, is, u, next),
 	}
 
-	if len(order.Roles)+len(order.Loses)+len(order.Leaves) == 0 {
+	if len(order.Roles)+len(order.Loses)+len(order.Leaves)+len(order.Enters) == 0 {
 		return nil
 	}
 

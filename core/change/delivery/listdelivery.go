@@ -137,9 +137,9 @@ func (o *Roster) progressOfReader(
 
 // memberIDs returns the sorted IDs of the hosts that are in a list's stored value or in its current one.
 func (o *Roster) memberIDs(list *hostList, current []model.ListedHost) (ids []string) {
-	names := maps.Clone(list.members)
+	names := maps.Clone(list.members())
 	for _, listed := range current {
-		names[hostName{listed.Environment, listed.Name}] = listed
+		names[nameInList(listed)] = listed
 	}
 
 	for name := range names {

@@ -11,7 +11,7 @@ import (
 )
 
 // CheckPublicKey returns an error unless the publicKey of a host list is empty, or names a parameter that has
-// "generate: ssh".
+// "generate: ssh" and that its application reads.
 func CheckPublicKey(r state.Reader, orgID, publicKey string) error {
 	if publicKey == "" {
 		return nil
@@ -24,6 +24,9 @@ func CheckPublicKey(r state.Reader, orgID, publicKey string) error {
 		return fmt.Errorf("publicKey: application %.80q not found: specify the application that has the private key", name)
 	case !model.GeneratesSSHKey(app, key):
 		return fmt.Errorf("publicKey: application %s has no parameter %.80q with generate: ssh: add it, or name another one",
+			name, key)
+	case !plan.Reads(r, app.ID, []string{key}):
+		return fmt.Errorf("publicKey: application %s never reads %q, so no host would receive a key: write it to a file",
 			name, key)
 	}
 
@@ -54,5 +57,5 @@ func (o *Roster) publishedKey(list *hostList, view revision.View) string {
 	}
 
 	// Until a new key has arrived, the machine still uses the one that it has published.
-	return list.members[o.nameOf(view.HostID())].PublicKey
+	return list.members()[o.nameOf(view.HostID())].PublicKey
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -39,12 +40,15 @@ func initialWait(r state.Reader, host *model.HostRow, change *model.Change) stri
 		return ""
 	}
 
-	needed := neededRoles(r, host, change.Installs)
-	if len(needed) == 0 {
-		return ""
+	if needed := neededRoles(r, host, change.Installs); len(needed) > 0 {
+		return NeedReason(needed[0])
 	}
 
-	return NeedReason(needed[0])
+	if hasHostListInAnyView(r, host.OrgID) && NewRoster(r, host.OrgID).awaitsOwnList(change) {
+		return document.EnteringReason
+	}
+
+	return ""
 }
 
 // NeedReason says that a host is waiting for a role to work on another host.
@@ -133,6 +137,10 @@ func (o *Roster) waitReason(change *model.Change) string {
 		if firstCommon(o.rolesAwaitedBy(host.EnvID(), role.ID), own) == "" {
 			return NeedReason(role)
 		}
+	}
+
+	if o.awaitsOwnList(change) {
+		return document.EnteringReason
 	}
 
 	return ""

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
@@ -41,33 +42,34 @@ func NewRoster(r state.Reader, orgID string) *Roster {
 
 // hostList is a stored host list: a setting in the latest state, or a selector that only some views have.
 type hostList struct {
+	key       string // of its SettingRow or HostListRow
 	selector  string
 	publicKey string            // see model.Setting
 	settings  []model.OwnerKeys // the settings that have the list as their value
 	value     json.RawMessage
-	members   map[hostName]model.ListedHost
-	problem   string // why it cannot be updated, or ""
+	members   func() map[hostName]model.ListedHost // decodes value on first use
+	problem   string                               // why it cannot be updated, or ""
 }
 
 // hostName identifies a host in a list.
 type hostName struct{ environment, name string }
 
 func newHostList(source model.ListSource, value json.RawMessage, settings ...model.OwnerKeys) *hostList {
-	var hosts []model.ListedHost
-	_ = json.Unmarshal(value, &hosts) // a new list has no value
-	list := &hostList{
-		selector:  source.Selector,
-		publicKey: source.PublicKey,
-		settings:  settings,
-		value:     value,
-		members:   map[hostName]model.ListedHost{},
-	}
-	for _, host := range hosts {
-		list.members[hostName{host.Environment, host.Name}] = host
-	}
+	list := &hostList{selector: source.Selector, publicKey: source.PublicKey, settings: settings, value: value}
+	list.members = sync.OnceValue(func() map[hostName]model.ListedHost {
+		var hosts []model.ListedHost
+		_ = json.Unmarshal(value, &hosts) // a new list has no value
+		members := map[hostName]model.ListedHost{}
+		for _, host := range hosts {
+			members[nameInList(host)] = host
+		}
 
+		return members
+	})
 	return list
 }
+
+func nameInList(host model.ListedHost) hostName { return hostName{host.Environment, host.Name} }
 
 // listOfSetting returns the host list of a setting. previous is the setting before a write, or nil.
 func listOfSetting(row, previous *model.SettingRow) *hostList {
@@ -81,6 +83,7 @@ func listOfSetting(row, previous *model.SettingRow) *hostList {
 
 func storedList(row *model.SettingRow) *hostList {
 	list := listOfSetting(row, row)
+	list.key = row.Key()
 	list.problem = row.Problem
 	return list
 }
@@ -88,6 +91,7 @@ func storedList(row *model.SettingRow) *hostList {
 // olderList returns the host list for a selector that only some views have.
 func olderList(r state.Reader, row *model.HostListRow) *hostList {
 	list := newHostList(row.ListSource, row.Members)
+	list.key = row.Key()
 	for _, version := range revision.Versions(r, row.OrgID)[1:] {
 		for _, setting := range state.List[model.SettingRow](version, model.HostListsOf(row.OrgID)) {
 			if setting.ListSource() == row.ListSource {
@@ -100,7 +104,7 @@ func olderList(r state.Reader, row *model.HostListRow) *hostList {
 }
 
 func (l *hostList) has(name hostName) bool {
-	_, ok := l.members[name]
+	_, ok := l.members()[name]
 	return ok
 }
 
@@ -158,9 +162,9 @@ func (o *Roster) nameOf(hostID string) (name hostName) {
 // has installed its roles, and leaves before its turn removes them.
 func (o *Roster) members(list *hostList, matching []model.ListedHost) []model.ListedHost {
 	leaving := o.leaving(list.selector)
-	members := []model.ListedHost{}
+	members := o.entering(list)
 	for _, listed := range matching {
-		name := hostName{listed.Environment, listed.Name}
+		name := nameInList(listed)
 		if leaving[name] || (!list.has(name) && !o.mayEnter(list, o.viewOf(name))) {
 			continue
 		}
@@ -175,7 +179,8 @@ func (o *Roster) members(list *hostList, matching []model.ListedHost) []model.Li
 		members = append(members, listed)
 	}
 
-	return members
+	slices.SortFunc(members, fleet.CompareListed)
+	return slices.Compact(members)
 }
 
 // viewOf returns the view of a host that exists.
@@ -227,37 +232,55 @@ func (o *Roster) mayEnter(list *hostList, view revision.View) bool {
 	}
 
 	// The stored membership lags behind the view until the host is planned, so match the roles here.
-	var appIDs []string
+	var appIDs, roleIDs []string
+	allAppIDs := applicationsOn(view, false)
 	matches := o.matchers[position].Match(view, host)
 	membership := lookup.Membership(view, host.ID)
 	for _, role := range o.matchers[position].Roles {
 		isRefused := membership.Problem != "" && !slices.Contains(membership.Roles, role.ID)
-		if matches[role.ID] == fleet.Matches && !isRefused && compiled.SelectsBy(role) {
+		if matches[role.ID] != fleet.Matches || isRefused {
+			continue
+		}
+
+		roleIDs = append(roleIDs, role.ID)
+		allAppIDs = append(allAppIDs, role.AppIDs...)
+		if compiled.SelectsBy(role) {
 			appIDs = append(appIDs, role.AppIDs...)
 		}
 	}
 
-	// The peers of a cluster need the complete list for their installation, so they cannot wait for it.
-	readsList := func(appID string) bool { return plan.Reads(view, appID, list.keys()) }
-	return len(appIDs) == 0 || plan.HasInstalled(view, appIDs) || slices.ContainsFunc(appIDs, readsList)
+	// A host that reads the list, such as a peer of a cluster, needs it complete for its installation.
+	return len(appIDs) == 0 || plan.HasInstalled(view, appIDs) || o.isReadBy(list, view, roleIDs, allAppIDs)
 }
 
 // AwaitsListing reports whether a host is about to be added to a host list.
 func (o *Roster) AwaitsListing(hostID string) bool {
-	view := revision.ViewOf(o.r, hostID)
+	return slices.ContainsFunc(o.hostLists(), func(list *hostList) bool { return o.isAboutToEnter(list, hostID) })
+}
+
+func (o *Roster) isAboutToEnter(list *hostList, hostID string) bool {
 	name := o.nameOf(hostID)
-	return slices.ContainsFunc(o.hostLists(), func(list *hostList) bool {
-		if list.has(name) || list.problem != "" || o.leaving(list.selector)[name] {
-			return false
-		}
+	if list.has(name) || list.problem != "" {
+		return false
+	}
 
-		if list.publicKey != "" && o.publishedKey(list, view) == "" {
-			return false
-		}
+	view := revision.ViewOf(o.r, hostID)
+	if _, matches := o.entry(list, view, "", applicationsOn(view, true)); !matches || o.leaving(list.selector)[name] {
+		return false
+	}
 
-		compiled := o.compile(view, "", list.selector)
-		return compiled != nil && compiled.Lists(view, hostID, applicationsOn(view, true)) && o.mayEnter(list, view)
-	})
+	return o.mayEnter(list, view) && (list.publicKey == "" || o.publishedKey(list, view) != "")
+}
+
+// entry returns a host's entry without a public key, if it matches a list's selector with some applications. See
+// compile for next.
+func (o *Roster) entry(list *hostList, view revision.View, next string, appIDs []string) (model.ListedHost, bool) {
+	compiled := o.compile(view, next, list.selector)
+	if compiled == nil {
+		return model.ListedHost{}, false
+	}
+
+	return compiled.Entry(view, view.HostID(), appIDs)
 }
 
 // applicationsOn returns the IDs of the applications in a host's view, with or without the ones that roles assign.
@@ -301,7 +324,7 @@ const (
 
 // UnlistingOf returns how far the leaving hosts among the rows of one rollout are, by host ID.
 func (o *Roster) UnlistingOf(leaving []*model.RolloutHostRow) map[string]Unlisting {
-	progress := map[string]Unlisting{}
+	progress := o.progressOfEntering(leaving)
 	for _, list := range o.hostLists() {
 		rows := slices.DeleteFunc(slices.Clone(leaving), func(row *model.RolloutHostRow) bool {
 			return !slices.Contains(row.Order.Leaves, list.selector)
@@ -372,7 +395,7 @@ func (o *Roster) readersByEnvironment(list *hostList, leaving []*model.RolloutHo
 // omits the ones that the rollout with the key rollout could wait for forever.
 func (o *Roster) readersOf(list *hostList, environment, rollout string) (progress Unlisting) {
 	// A host that was renamed or moved is still listed under its old name.
-	hasStaleName := list.problem == "" && len(o.memberIDs(list, nil)) < len(list.members)
+	hasStaleName := list.problem == "" && len(o.memberIDs(list, nil)) < len(list.members())
 	if hasStaleName || state.Any[model.DeferredPlan](o.r, model.DeferredPlansOf(o.orgID)) {
 		return UnlistingBusy
 	}
@@ -391,7 +414,7 @@ func (o *Roster) readersOf(list *hostList, environment, rollout string) (progres
 		return ok && env.Isolated
 	})
 
-	isEmpty := !slices.ContainsFunc(slices.Collect(maps.Keys(list.members)), func(member hostName) bool {
+	isEmpty := !slices.ContainsFunc(slices.Collect(maps.Keys(list.members())), func(member hostName) bool {
 		return member.environment == environment || revision.NamesEnvironment(list.selector, member.environment)
 	})
 

@@ -51,13 +51,13 @@ func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool
 		}
 	}
 
-	ids, err := delivery.HostsInDryRun(ctx, tx)
+	lists, err := planLists(ctx, tx, see)
 	if err != nil {
 		return out, err
 	}
 
 	var places []hostPlace
-	for _, id := range ids {
+	for _, id := range lists.hostIDs {
 		host, ok := state.Get[model.HostRow](tx, id)
 		if !ok {
 			continue
@@ -91,16 +91,17 @@ func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool
 	out.Count = len(places)
 	out.Observed = countObserved(tx, places)
 	out.LeftOut = len(places) - len(shown)
-	if err := describeHosts(ctx, tx, &out, shown, see); err != nil {
+	if err := describeHosts(ctx, tx, &out, shown, lists, see); err != nil {
 		return out, err
 	}
 
+	lists.refuseEarlyFailures(&out, places)
 	if !needsAllHosts(tx) {
 		return out, nil
 	}
 
 	refuseConflicts(&out)
-	return out, checkUnshownHosts(ctx, tx, &out, places[len(shown):], see)
+	return out, checkUnshownHosts(ctx, tx, &out, places[len(shown):], lists, see)
 }
 
 // planFirstHosts calls delivery.PlanAhead for hosts until their changes exhaust a delivery.TaskBudget. It returns how
@@ -146,7 +147,9 @@ func needsAllHosts(tx *state.Tx) bool {
 // checkUnshownHosts plans the hosts that a dry run does not show, looking for new secrets and for a step that is
 // certain to fail. It stops after the first batch with such a step, or after maxDryRunCheck. It sets out.Refused to the
 // failures and out.Unchecked to the number of hosts that it did not reach.
-func checkUnshownHosts(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see resolve.See) error {
+func checkUnshownHosts(
+	ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, lists listPlan, see resolve.See,
+) error {
 	const batchSize = 20
 	start := time.Now()
 	places = distinctHostsFirst(tx.Untracked(), places)
@@ -159,7 +162,7 @@ func checkUnshownHosts(ctx context.Context, tx *state.Tx, out *model.Plan, place
 
 			batch := places[:planned]
 			places = places[planned:]
-			return checkHosts(ctx, tx, out, batch, see)
+			return checkHosts(ctx, tx, out, batch, lists, see)
 		})
 		if err != nil {
 			return err
@@ -175,7 +178,9 @@ func checkUnshownHosts(ctx context.Context, tx *state.Tx, out *model.Plan, place
 
 // checkHosts adds the new secrets of planned hosts to out, and to out.Refused each one with a step that is certain to
 // fail.
-func checkHosts(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see resolve.See) error {
+func checkHosts(
+	ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, lists listPlan, see resolve.See,
+) error {
 	machines := delivery.NewMachines(tx)
 	for _, p := range places {
 		if err := ctx.Err(); err != nil {
@@ -194,7 +199,7 @@ func checkHosts(ctx context.Context, tx *state.Tx, out *model.Plan, places []hos
 		}
 
 		addOverwrites(tx, out, p.host)
-		if failure := knownFailure(tx, p.host.ID, see); failure != "" {
+		if failure := knownFailure(tx, p.host.ID, lists, see); failure != "" {
 			out.Refused = append(out.Refused, model.PlanGroup{Reason: failure, Hosts: []string{p.env + "/" + p.host.Name}})
 		}
 	}
@@ -223,7 +228,7 @@ func distinctHostsFirst(r state.Reader, places []hostPlace) []hostPlace {
 
 // knownFailure describes the first step that a transaction has queued for a host and that is known to fail or to undo
 // another application, or returns "".
-func knownFailure(tx *state.Tx, hostID string, see resolve.See) string {
+func knownFailure(tx *state.Tx, hostID string, lists listPlan, see resolve.See) string {
 	for _, c := range delivery.PlannedChanges(tx) {
 		if c.HostID != hostID {
 			continue
@@ -234,7 +239,7 @@ func knownFailure(tx *state.Tx, hostID string, see resolve.See) string {
 		}
 
 		for _, t := range lookup.WithTasks(tx, c).Tasks {
-			if t.Fail != "" && (!t.Secret || see.Secrets(c.Secrets)) {
+			if t.Fail != "" && !lists.IsPremature(c, t.Fail) && (!t.Secret || see.Secrets(c.Secrets)) {
 				return t.Description + ": " + t.Fail
 			}
 		}
@@ -263,7 +268,9 @@ type hostPlace struct {
 // describeHosts appends each shown host to out.Hosts, with the changes that the transaction queued for it and the
 // differences in its files. A host on which nothing would change is omitted, and subtracted from out.Count. New
 // machines beyond a delivery.TaskBudget are added to out.LeftOut.
-func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []hostPlace, see resolve.See) error {
+func describeHosts(
+	ctx context.Context, tx *state.Tx, out *model.Plan, shown []hostPlace, lists listPlan, see resolve.See,
+) error {
 	byHost := map[string][]*model.Change{}
 	for _, c := range delivery.PlannedChanges(tx) {
 		byHost[c.HostID] = append(byHost[c.HostID], c)
@@ -319,7 +326,7 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 			continue
 		}
 
-		describeChanges(tx, &doc, &hostPlan, changes)
+		describeChanges(tx, &doc, &hostPlan, lists, changes)
 		addNewSecrets(out, place.env+"/"+place.host.Name, &hostPlan)
 		addUninstalls(out, place, doc.Uninstalls)
 		addOverwrites(tx, out, place.host)
@@ -330,9 +337,13 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 }
 
 // describeChanges adds a host's changes to its part of a plan.
-func describeChanges(tx *state.Tx, doc *model.PlanHost, hostPlan *plan.HostPlan, changes []*model.Change) {
+func describeChanges(
+	tx *state.Tx, doc *model.PlanHost, hostPlan *plan.HostPlan, lists listPlan, changes []*model.Change,
+) {
 	for _, c := range changes {
-		doc.Changes = append(doc.Changes, hostPlan.Change(c))
+		shown := hostPlan.Change(c)
+		lists.annotate(c, &shown)
+		doc.Changes = append(doc.Changes, shown)
 	}
 
 	if staysObserved(tx, hostPlan.Host) {

@@ -601,7 +601,7 @@ func logWarnings(output string) (warnings []string) {
 // turnReason returns why a pending host has not started, if nothing else is in its way.
 func turnReason(row *model.RolloutHostRow) string {
 	if row.Leaving {
-		return document.LeavingReason
+		return document.ListWaitReason(row)
 	}
 
 	return "waits for the rollout to reach it"

@@ -57,6 +57,7 @@ func retireTitle(action *model.HostAction) string {
 // before each step. In a dry run it also queues the teardown, so that the plan shows it.
 func (t *target) retire() error {
 	revision.NoteDeletion(t.tx, t.host)
+	t.tx.Note(delivery.Retiring{HostRow: t.host})
 	machine, ok := state.Get[model.MachineRow](t.tx, t.host.ID)
 	if !ok {
 		return nil

@@ -198,7 +198,7 @@ func (q *sequence) waitsFor(g *group, roleID string, isMove bool) (waits []wait)
 			waits = append(waits, wait{reason: reason, host: row, role: role})
 		case isUnfinished && !hasSuccess:
 			waits = append(waits, wait{reason: reason + ", which are unreachable", host: row, role: role, isStuck: true})
-		case hasSucceeded(row) && len(g.order.Gains) > 0 && q.roster.AwaitsListing(row.HostID):
+		case hasSucceeded(row) && q.roster.AwaitsListing(row.HostID):
 			waits = append(waits, wait{reason: reason + " to enter their host lists", role: role})
 		}
 	}

@@ -14,10 +14,12 @@ import (
 // its change must be sent in the same commit. So when the host is chosen for a wave, it is only marked as leaving. The
 // HostLister then omits it, and its turn starts once the readers of the lists have applied them. After a cancel, the
 // mark means nothing, and the host returns to its lists.
+//
+// The same mark puts a host into the lists that it reads itself. Its turn starts as soon as those are stored.
 
-// mustLeaveLists reports whether a host has to leave host lists before its turn.
-func (s status) mustLeaveLists(r state.Reader, row *model.RolloutHostRow) bool {
-	if !s.Unreleased || row.Order == nil || len(row.Order.Leaves) == 0 {
+// mustChangeLists reports whether a host has to leave or enter host lists before its turn.
+func (s status) mustChangeLists(r state.Reader, row *model.RolloutHostRow) bool {
+	if !s.Unreleased || row.Order == nil || len(row.Order.Leaves)+len(row.Order.Enters) == 0 {
 		return false
 	}
 
@@ -30,7 +32,7 @@ func (s status) leaving(r state.Reader) []*model.RolloutHostRow {
 		return nil
 	}
 
-	return s.where(func(row *model.RolloutHostRow) bool { return row.Leaving && s.mustLeaveLists(r, row) })
+	return s.where(func(row *model.RolloutHostRow) bool { return row.Leaving && s.mustChangeLists(r, row) })
 }
 
 // awaitedReaders returns the IDs of the hosts that may have to apply a list before the leaving hosts can start.
@@ -68,7 +70,7 @@ func (s status) hasFailedUnlisting(r state.Reader) bool {
 // host lists, the step does that instead, or omits the host until it has left.
 func (w World) startHosts(r state.Reader, s status, ro *model.RolloutRow, rows []*model.RolloutHostRow) step {
 	listed := slices.DeleteFunc(slices.Clone(rows), func(row *model.RolloutHostRow) bool {
-		return row.Leaving || !s.mustLeaveLists(r, row)
+		return row.Leaving || !s.mustChangeLists(r, row)
 	})
 	if len(listed) > 0 {
 		return step{rollout: new(*s.RolloutRow), rows: listed, each: markLeaving}

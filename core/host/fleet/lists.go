@@ -139,19 +139,24 @@ func (l *HostList) SelectsBy(role AssignedRole) bool {
 // Lists reports whether a host has an address and would match the selector, with its labels in r and the applications
 // with the IDs in appIDs.
 func (l *HostList) Lists(r state.Reader, hostID string, appIDs []string) bool {
+	_, ok := l.Entry(r, hostID, appIDs)
+	return ok
+}
+
+// Entry is like Lists, and also returns the host's entry in the list.
+func (l *HostList) Entry(r state.Reader, hostID string, appIDs []string) (model.ListedHost, bool) {
 	row, ok := state.Get[model.HostRow](r, hostID)
 	if !ok {
-		return false
+		return model.ListedHost{}, false
 	}
 
 	env, ok := state.Get[model.EnvironmentRow](r, row.EnvID())
 	if !ok {
-		return false
+		return model.ListedHost{}, false
 	}
 
 	l.matcher.work = maxRoleWork
-	_, ok = l.entryWith(env, row, appIDs)
-	return ok
+	return l.entryWith(env, row, appIDs)
 }
 
 // mayName reports whether the part of the selector at node could depend on whether a host has the application named
@@ -221,10 +226,13 @@ func ListHosts(r state.Reader, orgID, text string) ([]model.ListedHost, error) {
 		return nil, errors.New("it takes too much work or space: use fewer patterns, or select fewer hosts")
 	}
 
-	slices.SortFunc(all, func(a, b model.ListedHost) int {
-		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Environment, b.Environment))
-	})
+	slices.SortFunc(all, CompareListed)
 	return all, nil
+}
+
+// CompareListed orders the members of a host list.
+func CompareListed(a, b model.ListedHost) int {
+	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Environment, b.Environment))
 }
 
 // listsByView compiles the selector of a host list once for each version of the state that hosts have.

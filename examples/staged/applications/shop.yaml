@@ -18,7 +18,7 @@ commands:
     once: true
     environment:
       SCHEMA: "${schema?c}"
-      PGHOST: "${(databases[0].address)!''}" # the list is still empty when the first apply is planned
+      PGHOST: "${databases[0].address}"
       PGPASSWORD: "${postgresql_password}"
     run: |
       psql -Xq -U shop -v ON_ERROR_STOP=1 -v schema="$SCHEMA" <<'END'
