@@ -237,7 +237,8 @@ func (o *oracle) checkListed(member *machine) {
 	state := o.latest()
 	var apps []string
 	for _, role := range state.rolesOf(member) {
-		if selector, assigned := parseRole(state[row{roleRow, "", role}]); strings.HasPrefix(selector, "label.") {
+		selector, assigned := parseRole(state[row{roleRow, "", role}])
+		if strings.HasPrefix(selector, "label.") || slices.Contains(assigned, "lb") {
 			apps = append(apps, assigned...)
 		}
 	}

@@ -213,6 +213,26 @@ func TestSettingsAreGeneratedOrListHostsAndEnvironmentHasWaves(t *testing.T) {
 	p.Screenshot("settings-supplied")
 }
 
+func TestHostListGetsThePublicKeysOfAParameter(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, "Keys")
+	s.Do("POST", "{O}/applications/", `{"format": 2, "name": "backup", "parameters": [{"key": "backup_key", "generate": 32}],
+		"files": [{"name": "key", "path": "/etc/key", "content": "${backup_key}"}]}`)
+	p := s.Open("{O}/applications/backup/parameters")
+	p.Click("backup_key")
+	p.Click("SSH key")
+	submitDialog(p)
+	p.See("generated SSH key")
+
+	p = s.Open("{O}/settings?env=Production&add=1")
+	p.Fill("Key", "clients")
+	p.Fill("Source", "List of hosts")
+	p.Fill("Selector", "app:web")
+	p.Fill("Public key", "backup:backup_key")
+	p.Click("Save and apply")
+	p.See("0 hosts: app:web") // two hosts match, but neither has a key
+}
+
 func TestSecretIsSharedWithAnIsolatedEnvironment(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, "Sharing")

@@ -33,19 +33,21 @@ settings:
   random: !generate 20
   alias: !ref pem
   peers: !hosts role:db
+  clients: !hosts {select: "role:shop", publicKey: "shop:identity"}
 applications:
   shop:
     parameters:
       - {key: fallback, value: planted-default, schema: {secret: true}}
       - {key: keys, value: {a: planted}, schema: {secret: true}}
       - {key: cookie, generate: 16}
+      - {key: identity, generate: ssh}
     users: [{name: shop, password: $6$planted$hash}]
     files:
       - name: conf
         path: /etc/shop-${login.user}
         content: |
           ${line}|${Line}|${pem}|${empty}|${pin?c}|${flag?c}|${codes[0]}|${login.pw}|${random}|${alias}
-          ${fallback}|${keys.a}|${cookie}|${word!}|${sealed!}|${zone!}
+          ${fallback}|${keys.a}|${cookie}|${word!}|${sealed!}|${zone!}|${identity}
 roles:
   shop:
     hosts: label.tier:shop

@@ -141,3 +141,47 @@ func TestRevertOfASecretIgnoresAFailedReaderInAnotherEnvironment(t *testing.T) {
 	settle()
 	e.expectWhile(settle, "revert --yes "+number, exitDone, "1 changed, 0 failed")
 }
+
+func TestPublicKeyOfAHostListCanBeSetAndRemoved(t *testing.T) {
+	t.Parallel()
+	const list = `!hosts {select: "app:backup", publicKey: "backup:key"}`
+	e := newShell(t).writeSite("muster.yaml", `site: backups
+organization: acme
+settings:
+  clients: `+list+`
+applications:
+  backup:
+    parameters: [{key: key, generate: ssh}]
+    files: [{path: /etc/key, mode: "600", content: "${key}"}]
+`)
+	e.ok("apply " + e.folder)
+	e.ok("plan --detailed-exitcode " + e.folder)
+	e.prints("setting show clients -o json", exitDone, "backup:key")
+
+	e.edit("muster.yaml", list, "!hosts app:backup")
+	e.prints("plan --detailed-exitcode "+e.folder, exitDifferences, "backup:key")
+	e.ok("apply " + e.folder)
+	e.ok("plan --detailed-exitcode " + e.folder)
+
+	e.expect("setting set others=1 --public-key backup:key", exitUsage, "pass --hosts too")
+	e.ok("setting set others --hosts app:backup --public-key backup:key")
+	e.prints("setting show others -o json", exitDone, "backup:key")
+}
+
+func TestEmptySourcesDifferFromOmittedOnes(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).writeSite("muster.yaml", `site: closed
+organization: acme
+applications:
+  closed:
+    firewall: [{name: ssh, rules: [{action: accept, sources: []}]}]
+    sshkeys: [{user: root, keys: []}]
+`)
+	e.ok("apply " + e.folder)
+	e.prints("app show closed -o yaml", exitDone, "sources: []")
+	e.ok("export " + e.dir + "/copy")
+	e.ok("plan --take-over " + e.dir + "/copy")
+
+	e.edit("muster.yaml", ", sources: []", "")
+	e.prints("plan --detailed-exitcode "+e.folder, exitDifferences, "closed")
+}
