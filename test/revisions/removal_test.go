@@ -109,6 +109,22 @@ func TestMissedRemovalRunsOnceItsRevertIsCanceled(t *testing.T) {
 	})
 }
 
+func TestHostThatWaitsForAPausedRevertIsNotUpdating(t *testing.T) {
+	afterMissedRemoval(t, func(s *shop) {
+		back := s.hold(apply(assignToWeb("web")))
+		s.reconnectAll()
+		for _, m := range []*machine{s.p2, s.p3} {
+			host := list[model.HostSummary](s.cluster, org+"/hosts?q=name:"+m.name)[0]
+			if host.Status != model.StatusNotApplied || !strings.Contains(host.Reason, back) {
+				s.t.Errorf("%s is %s (%s), but waits for the paused rollout %s", m.name, host.Status, host.Reason, back)
+			}
+		}
+
+		s.do(control(back, "resume"))
+		s.expectKept(s.p2, s.p3)
+	})
+}
+
 func TestApplyFinishesAMissedRemovalAfterMusterRevertIsCanceled(t *testing.T) {
 	afterMissedRemoval(t, func(s *shop) {
 		back := s.hold(s.lastRevert())
@@ -179,6 +195,34 @@ func TestHostKeepsTwoApplicationsThatReturnInSeparateRollouts(t *testing.T) {
 		s.reconnectAll()
 		s.expectKept(s.p2, s.p3)
 	})
+}
+
+func TestEditOnTopOfACanceledRevisionKeepsAnAssignedApplication(t *testing.T) {
+	for _, way := range []string{"at once", "in waves", "deferred", "without a site", "offline"} {
+		t.Run(way, func(t *testing.T) {
+			s := newShop(t)
+			moved := apply(updateRole("base", "*"), assignToWeb("web", "motd"), set(org, "w", "w2"))
+			s.do(control(s.pauseAfter(s.p1, moved), "cancel"))
+			s.forget()
+
+			s.deferPlans = way == "deferred"
+			s.setOffline(s.p1, way == "offline")
+			switch leave := setTier(s.p1, "none"); way {
+			case "in waves":
+				s.do(apply(leave).with("batch=1"))
+			case "without a site":
+				s.do(leave)
+			default:
+				s.do(apply(leave))
+			}
+
+			s.reconnectAll()
+			s.expectKept()
+			s.expectNever("install-motd", s.p1)
+			s.expectRuns(s.p1, "uninstall-web", 1)
+			s.expectFile("motd", s.p2.files[fileOf("motd")], s.p1)
+		})
+	}
 }
 
 func TestApplicationThatMovesToAnotherRoleInTwoRolloutsIsKept(t *testing.T) {
