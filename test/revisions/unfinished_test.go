@@ -396,6 +396,20 @@ func TestApplyRepairsADismissedFailure(t *testing.T) {
 	s.expectEvents(s.p1, "write /etc/web T1 v2 w1", "run reload-web")
 }
 
+func TestMovedFileNotifiesACommandOnlyAfterTheHostHasIt(t *testing.T) {
+	s := newShop(t)
+	web := application("web")
+	web["resources"].([]object)[2]["name"] = "refresh"
+	web["handlers"].([]object)[2]["do"] = []object{{"action": "execute", "resource": "resource://commands/refresh"}}
+	s.do(apply(
+		request{"PUT", org + "/applications/motd/files/conf", object{"path": "/etc/issue"}},
+		replaceApplication(web),
+		request{"PUT", org + "/applications/web/files/conf", object{"path": fileOf("motd")}},
+	))
+	s.expectRuns(s.p1, "refresh", 1)
+	s.expectStatus(s.p1, model.InSync)
+}
+
 // crashesWithoutMatchingMotd is a machine.crashed for which each version of web needs its version of motd.
 func crashesWithoutMatchingMotd(m *machine) string {
 	if m.files[fileOf("web")][1] != m.files[fileOf("motd")][1] {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // part is the draft for one application within a change.
@@ -23,8 +24,19 @@ func (d *Draft) join(parts []part) {
 		slices.DeleteFunc(parts, func(p part) bool { return !isFailure(p) }))
 
 	var descriptions, firstDescriptions []string
-	for _, p := range parts {
-		d.append(p.Draft, func(*model.Task) bool { return true })
+	postponed := map[string][]model.Task{} // by the ID of their application
+	for i, p := range parts {
+		// A handover notifies the commands of the application that takes the resource. They have to follow that
+		// application's own part, which may be what stores them on the machine.
+		d.append(p.Draft, func(task *model.Task) bool {
+			isEarly := task.IfNotified && task.Type != model.TypeServices && indexOfPart(parts[i+1:], task.AppID) >= 0
+			if isEarly {
+				postponed[task.AppID] = append(postponed[task.AppID], *task)
+			}
+
+			return !isEarly
+		})
+		d.appendMissing(postponed[p.appID], p.Tasks)
 		if len(p.Tasks) == 0 {
 			continue
 		}
@@ -39,6 +51,20 @@ func (d *Draft) join(parts []part) {
 	if d.Attempt > 0 {
 		d.FirstDescription = joinDescriptions(firstDescriptions)
 	}
+}
+
+// appendMissing adds each of some actions once, unless one of the present tasks handles its notification.
+func (d *Draft) appendMissing(actions, present []model.Task) {
+	if len(actions) == 0 {
+		return
+	}
+
+	isPresent := doneKeys(slicesx.Filter(present, func(task model.Task) bool { return task.Handles != "" }))
+	d.append(Draft{Tasks: actions}, func(task *model.Task) bool {
+		isNew := !isPresent[doneKey(task)]
+		isPresent[doneKey(task)] = true
+		return isNew
+	})
 }
 
 // handover is a resource that an application gives up while another one declares it.
