@@ -102,8 +102,8 @@ const LeavingReason = "waits until the hosts that read its host lists have remov
 
 // TurnWaitReason says why a host that is waiting for its turn in a rollout doesn't have it yet.
 func TurnWaitReason(r state.Reader, ro *model.RolloutRow, hostID string) string {
-	if halt := ro.HaltIn(r.Epoch()); halt != "" {
-		return "rollout " + ro.ID + " is " + string(halt)
+	if halt := agents.HaltReason(r, ro); halt != "" {
+		return halt
 	}
 
 	wave := "waits for its wave of rollout " + ro.ID

@@ -95,6 +95,9 @@ type RolloutRow struct {
 
 	// After has the IDs of the rollouts that it lets finish first, unless they are blocked.
 	After []string `json:"after,omitempty"`
+	// BlockedBy is the key of a paused or stopped rollout that holds back the hosts which have to go next, or is empty.
+	// Only the status of hosts depends on it.
+	BlockedBy string `json:"blockedBy,omitempty"`
 	// Continues is set while it is stopped and retries its failed hosts. It continues if they succeed.
 	Continues bool `json:"continues,omitempty"`
 

@@ -208,28 +208,13 @@ func (o *organization) settle() {
 		for _, host := range hosts.Items {
 			m := o.machines[slices.IndexFunc(o.machines, func(m *machine) bool { return m.name == host.Name })]
 			isOnline := host.Agent == "online"
-			hasWork := areAllUp && host.Status == model.StatusUpdating && !o.awaitsBlockedCanary(ctx, host)
-			if isOnline != m.agent.Running() || hasWork {
+			if isOnline != m.agent.Running() || (areAllUp && host.Status == model.StatusUpdating) {
 				return false, fmt.Errorf("%s is %s and %s: %s", m.id, host.Agent, host.Status, host.Reason)
 			}
 		}
 
 		return len(hosts.Items) == len(o.machines), nil
 	})
-}
-
-// awaitsBlockedCanary reports whether a host is waiting for its wave, while the canary waits for a stopped rollout.
-//
-// Docs: "A change is pending or running, or the machine is being provisioned."
-func (o *organization) awaitsBlockedCanary(ctx context.Context, host model.HostSummary) bool {
-	id, isWaiting := strings.CutPrefix(host.Reason, "waits for its wave of rollout ")
-	if !isWaiting {
-		return false
-	}
-
-	rollout, err := o.api.GetRollout(ctx, o.name, id)
-	canary := rollout.Waves.Canary
-	return err == nil && rollout.Blocked && canary != "" && path.Base(canary) != host.Name
 }
 
 // rollouts returns the organization's rollouts, the newest first.

@@ -109,16 +109,26 @@ func TestMissedRemovalRunsOnceItsRevertIsCanceled(t *testing.T) {
 	})
 }
 
+// expectHaltedBy checks that the status of some hosts says that they need a person to continue a rollout.
+func (s *shop) expectHaltedBy(rollout string, machines ...*machine) {
+	s.t.Helper()
+	for _, m := range machines {
+		host := list[model.HostSummary](s.cluster, org+"/hosts?q=name:"+m.name)[0]
+		if host.Status != model.StatusNotApplied || !strings.Contains(host.Reason, rollout) {
+			s.t.Errorf("%s is %s (%s), but waits for the paused rollout %s", m.name, host.Status, host.Reason, rollout)
+		}
+	}
+}
+
 func TestHostThatWaitsForAPausedRevertIsNotUpdating(t *testing.T) {
 	afterMissedRemoval(t, func(s *shop) {
 		back := s.hold(apply(assignToWeb("web")))
 		s.reconnectAll()
-		for _, m := range []*machine{s.p2, s.p3} {
-			host := list[model.HostSummary](s.cluster, org+"/hosts?q=name:"+m.name)[0]
-			if host.Status != model.StatusNotApplied || !strings.Contains(host.Reason, back) {
-				s.t.Errorf("%s is %s (%s), but waits for the paused rollout %s", m.name, host.Status, host.Reason, back)
-			}
-		}
+		s.expectHaltedBy(back, s.p2, s.p3)
+
+		// The other hosts now wait for a canary that waits for the revert.
+		s.do(apply(setTemplate("motd", "M2")).with("canary=p2"))
+		s.expectHaltedBy(back, s.machines...)
 
 		s.do(control(back, "resume"))
 		s.expectKept(s.p2, s.p3)
@@ -234,6 +244,7 @@ func TestApplicationThatMovesToAnotherRoleInTwoRolloutsIsKept(t *testing.T) {
 				addition := s.hold(apply(updateRole("base", "*", "motd", "web")))
 				s.do(apply(assignToWeb()).with(waves))
 				s.expectNever("uninstall-web", s.p1, s.p2, s.s1)
+				s.expectHaltedBy(addition, s.p1, s.p2, s.s1)
 
 				s.do(control(addition, verb))
 				s.expectKept()

@@ -122,6 +122,12 @@ func losePrecedence(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow
 
 // stoppedHoldersOf returns the stopped rollouts that a host's unsent changes are waiting for.
 func (s status) stoppedHoldersOf(r state.Reader, hostID string) []*model.RolloutRow {
+	isStopped := func(ro *model.RolloutRow) bool { return ro.Halt == model.RolloutStopped }
+	return slicesx.Filter(s.holdersOf(r, hostID), isStopped)
+}
+
+// holdersOf returns the rollouts of a host's unsent changes, and the ones whose returns it awaits.
+func (s status) holdersOf(r state.Reader, hostID string) []*model.RolloutRow {
 	var keys []string
 	for _, change := range state.List[model.Change](r, model.OpenChangesOf(hostID)) {
 		if isUnsent(change) {
@@ -133,8 +139,7 @@ func (s status) stoppedHoldersOf(r state.Reader, hostID string) []*model.Rollout
 		keys = append(keys, model.RolloutKey(s.OrgID, id))
 	}
 
-	holders := state.GetAll[model.RolloutRow](r, keys)
-	return slices.DeleteFunc(holders, func(ro *model.RolloutRow) bool { return ro.Halt != model.RolloutStopped })
+	return state.GetAll[model.RolloutRow](r, keys)
 }
 
 // mayCorrect reports whether a host can take its turn now, and that turn changes an application with which the host

@@ -192,8 +192,16 @@ func (u Runner) advanceIsolated(ctx context.Context, view *state.View, ro *model
 	err := guard.Isolate("advance rollout", ro.Key(), func() error {
 		wait = 0 // also after a panic, because a commit may have made the view out of date
 		return delivery.PauseOnPanic(ctx, u.Store, guard, ro.Key(), func() (err error) {
-			wait, err = u.advance(ctx, view, ro)
-			return err
+			if wait, err = u.advance(ctx, view, ro); err != nil || wait == 0 {
+				return err
+			}
+
+			if next := recordBlocker(view, ro); next.rollout != nil {
+				wait = 0
+				return u.commitStep(ctx, view, next)
+			}
+
+			return nil
 		})
 	})
 

@@ -21,9 +21,12 @@ func WithheldReason(r state.Reader, c *model.Change) string {
 		return h.Pause.String()
 	}
 
-	// No wave takes such a change, so naming its wave would mislead.
-	if halt := AwaitedHalt(r, c); halt != "" {
-		return c.Waits + "; that rollout is " + string(halt)
+	// No wave is coming for such a change, so naming one would mislead.
+	switch halt := AwaitedHaltReason(r, c); {
+	case halt != "" && c.AwaitedRollout != "":
+		return c.Waits + "; " + halt
+	case halt != "":
+		return halt
 	}
 
 	if why := HeldBackReason(r, c); why != "" || c.Order != "" {
@@ -33,18 +36,38 @@ func WithheldReason(r state.Reader, c *model.Change) string {
 	return cmp.Or(c.Waits, OnceWaitReason(r, c.HostID, c.Once))
 }
 
-// AwaitedHalt returns whether the AwaitedRollout of a change is paused or stopped, or "" if it is neither.
-func AwaitedHalt(r state.Reader, c *model.Change) model.RolloutState {
-	if c.AwaitedRollout == "" {
+// HaltReason says why a rollout gives no host a turn until a person acts, or returns "". It may be paused or stopped
+// itself, or be blocked by a rollout that is.
+func HaltReason(r state.Reader, ro *model.RolloutRow) string {
+	if halt := ro.HaltIn(r.Epoch()); halt != "" {
+		return "rollout " + ro.ID + " is " + string(halt)
+	}
+
+	if ro.BlockedBy == "" {
 		return ""
 	}
 
-	ro, ok := state.Get[model.RolloutRow](r, c.AwaitedRollout)
-	if !ok || ro.Outcome != "" {
+	blocker, ok := state.Get[model.RolloutRow](r, ro.BlockedBy)
+	if !ok || blocker.HaltIn(r.Epoch()) == "" {
 		return ""
 	}
 
-	return ro.HaltIn(r.Epoch())
+	return "rollout " + ro.ID + " waits for rollout " + blocker.ID + ", which is " + string(blocker.HaltIn(r.Epoch()))
+}
+
+// AwaitedHaltReason returns the HaltReason of the rollout that an unsent change is waiting for, or "". That is its
+// AwaitedRollout, or else the rollout that has yet to give it a turn.
+func AwaitedHaltReason(r state.Reader, c *model.Change) string {
+	if c.AwaitedRollout == "" && !c.Held {
+		return ""
+	}
+
+	ro, ok := state.Get[model.RolloutRow](r, cmp.Or(c.AwaitedRollout, c.Rollout))
+	if !ok {
+		return ""
+	}
+
+	return HaltReason(r, ro)
 }
 
 // HeldBackReason returns why a change's rollouts have not released it yet, or "".

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -170,13 +171,13 @@ func (x *Index) cacheOf(orgID string) *cache {
 	return x.orgs[orgID]
 }
 
-// haltsIn returns a function that returns the halted state of the rollout with a given key, or "" if it is not halted.
+// haltsIn returns a function that returns the agents.HaltReason of the rollout with a given key.
 // Thousands of hosts can wait for one rollout, whose row changes with every wave. Their records depend only on this
 // result instead of on the row, so that a wave does not invalidate them all.
-func haltsIn(view *state.View) func(key string) model.RolloutState {
-	return memoize(func(key string) model.RolloutState {
+func haltsIn(view *state.View) func(key string) string {
+	return memoize(func(key string) string {
 		if rollout, ok := state.Get[model.RolloutRow](view, key); ok {
-			return rollout.HaltIn(view.Epoch())
+			return agents.HaltReason(view, rollout)
 		}
 
 		return ""
@@ -184,12 +185,12 @@ func haltsIn(view *state.View) func(key string) model.RolloutState {
 }
 
 // isOutdated reports whether the rows of a host must be read again.
-func (h *Host) isOutdated(changed *state.Difference, halt func(string) model.RolloutState) bool {
+func (h *Host) isOutdated(changed *state.Difference, halt func(string) string) bool {
 	return changed.Affects(h.dependencies) || (h.rollout != "" && h.halt != halt(h.rollout))
 }
 
 // isOutdated reports whether a refresh could change the snapshot.
-func (s *snapshot) isOutdated(changed *state.Difference, halt func(string) model.RolloutState) bool {
+func (s *snapshot) isOutdated(changed *state.Difference, halt func(string) string) bool {
 	return changed.Affects(s.members) || changed.Affects(s.shared) || slices.ContainsFunc(s.hosts, func(h *Host) bool {
 		return h.isOutdated(changed, halt)
 	})

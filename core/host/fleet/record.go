@@ -36,8 +36,8 @@ type record struct {
 	Row          *model.HostRow
 	base         model.HostSummary // without the names of shared objects
 	dependencies state.Dependencies
-	rollout      string             // key of the rollout that the host's next change belongs to, or ""
-	halt         model.RolloutState // the rollout's halted state, or ""
+	rollout      string // key of the rollout that the host's next change belongs to, or ""
+	halt         string // the rollout's agents.HaltReason
 
 	machine       *model.MachineRow  // nil without a machine
 	failure       *model.HostFailure // nil unless a failed change determines the status
@@ -377,7 +377,8 @@ func (rec *record) readProgress(r state.Reader) (since time.Time, isHalted bool)
 	if c := agents.FirstOpen(r, rec.base.UUID); c != nil {
 		rec.base.Reason = cmp.Or(currentStep(r, c), agents.ChangeWaitReason(r, nil, c))
 		rec.rollout = c.Rollout
-		return c.Created, c.Order == "" && (agents.HaltedHolder(r, c, nil) != nil || agents.AwaitedHalt(r, c) != "")
+		isHalted = agents.HaltedHolder(r, c, nil) != nil || agents.AwaitedHaltReason(r, c) != ""
+		return c.Created, isHalted && c.Order == ""
 	}
 
 	ro := document.AwaitedRollout(r, rec.base.UUID)
@@ -386,7 +387,7 @@ func (rec *record) readProgress(r state.Reader) (since time.Time, isHalted bool)
 	}
 
 	rec.rollout = ro.Key()
-	return ro.Created, ro.HaltIn(r.Epoch()) != ""
+	return ro.Created, agents.HaltReason(r, ro) != ""
 }
 
 // currentStep describes the step that an open change is running, or returns "" if the change waits.
