@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -301,6 +302,8 @@ func (e *enforcer) next() (application []wire.RuleGroup, wait time.Duration) {
 
 // repair is one unit of a correction: applying a drifted resource again, restarting a service, or running a handler.
 type repair struct {
+	builds []string // the notifications of the builds that must succeed before a restart or handler
+
 	resourceType, id string
 	apply            bool // false for a service that at most needs a restart
 	// restarts are the services to restart and the notifications to send if the repair changes something.
@@ -402,21 +405,33 @@ type repairList struct {
 	repairs         []repair
 	restartServices bool            // an earlier repair restarts the application's services
 	notified        map[string]bool // notifications that earlier repairs send
+	builds          []string        // notifications of the builds so far
 }
 
 // addHandlerIfDue adds the action of a handler if an earlier repair in the list, or an earlier correction, notifies it.
 func (l *repairList) addHandlerIfDue(group wire.RuleGroup, found finding) {
 	e := l.enforcer
 	notified := l.notified[group.Handles] || e.stored.Restarts[group.Handles].Due
-	if notified && found != foundTransition && !e.isSuspended(actionOf(group).subject()) {
-		l.repairs = append(l.repairs, actionOf(group))
+	r := actionOf(group)
+	r.builds = l.builds
+	if notified && found != foundTransition && !e.isSuspended(r.subject()) && !e.hasFailedBuild(r) {
+		l.repairs = append(l.repairs, r)
 	}
+
+	if group.Builds {
+		l.builds = append(l.builds, group.Handles)
+	}
+}
+
+// hasFailedBuild reports whether a restart or handler must wait, because its code isn't built. The caller holds mu.
+func (e *enforcer) hasFailedBuild(r repair) bool {
+	return slices.ContainsFunc(r.builds, func(key string) bool { return !e.stored.Restarts[key].Failed.IsZero() })
 }
 
 // addResourceIfDue adds a resource that has drifted and has an attempt left, or a service that needs a restart.
 func (l *repairList) addResourceIfDue(group wire.RuleGroup, id string, found finding) {
 	e := l.enforcer
-	r := repair{resourceType: group.Type, id: id, risky: group.Risky}
+	r := repair{resourceType: group.Type, id: id, risky: group.Risky, builds: l.builds}
 	r.apply = found == foundDrift && e.canAttempt(r)
 	if r.apply {
 		for _, key := range group.Notifies {
@@ -430,7 +445,7 @@ func (l *repairList) addResourceIfDue(group wire.RuleGroup, id string, found fin
 
 	followsRepair := l.restartServices && !group.HandlersOnly
 	needsRestart := group.Type == servicesType && (followsRepair || e.stored.Restarts[id].Due)
-	if needsRestart && found != foundTransition && !e.isSuspended(r) {
+	if needsRestart && found != foundTransition && !e.isSuspended(r) && !e.hasFailedBuild(r) {
 		l.repairs = append(l.repairs, r)
 	}
 }
@@ -528,7 +543,8 @@ func (e *enforcer) revertRestarts(keys []string, before map[string]restart) {
 func (e *enforcer) isRestartDue(r repair) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return r.resourceType == servicesType && e.stored.Restarts[r.id].Due && !e.isPaused() && !e.isSuspended(r)
+	isDue := r.resourceType == servicesType && e.stored.Restarts[r.id].Due
+	return isDue && !e.isPaused() && !e.isSuspended(r) && !e.hasFailedBuild(r)
 }
 
 // failedRestart reports whether a service failed to restart after a correction and still runs with the old files, and

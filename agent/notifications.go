@@ -226,7 +226,7 @@ func (e *enforcer) isNotified(key string) bool {
 func (e *enforcer) isActionDue(r repair) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.stored.Restarts[r.handles].Due && !e.isPaused() && !e.isSuspended(r.subject())
+	return e.stored.Restarts[r.handles].Due && !e.isPaused() && !e.isSuspended(r.subject()) && !e.hasFailedBuild(r)
 }
 
 // failedActions returns the actions on a watched resource that have failed after a correction.

@@ -103,7 +103,9 @@ func (ex *execution) endsOrder(r wire.StepResult) bool {
 
 	ex.failures++
 	s := ex.steps[r.Step]
-	if s.IfNotified && ex.steps[len(ex.steps)-1].Verb == wire.VerbRelease { // a handler must not prevent an uninstallation
+
+	// A handler must not prevent an uninstallation.
+	if s.IfNotified && !s.Builds && ex.steps[len(ex.steps)-1].Verb == wire.VerbRelease {
 		return false
 	}
 

@@ -79,7 +79,8 @@ func (s step) isRisky() bool { return s.Risky != nil }
 
 func (ex *execution) needsTrial() bool {
 	mayBreakService := ex.a.health != nil && slices.ContainsFunc(ex.steps, ex.mayBreakService)
-	return (mayBreakService && !ex.isPatch()) || slices.ContainsFunc(ex.steps, step.isRisky)
+	hasBuild := slices.ContainsFunc(ex.steps, func(s step) bool { return s.Builds })
+	return (mayBreakService && !ex.isPatch()) || hasBuild || slices.ContainsFunc(ex.steps, step.isRisky)
 }
 
 // dispatchGuarded wraps dispatchStep for some special cases. A step that stops the agent's own service is left for the
@@ -137,10 +138,16 @@ func (ex *execution) recordForUndo(ctx context.Context, s step) error {
 		return nil
 	}
 
+	previous := ex.a.store.want(s.Type, s.Resource)
+	s.Builds = ex.buildsNewCode(s)
+	if s.Builds && s.Type == resourcetype.Commands {
+		s.Resource, previous = ex.previousBuild(s)
+	}
+
 	record := func() error {
 		err := risky.ErrNotBegun // remains after a panic
 		ex.guard(ctx, func(ctx context.Context) {
-			err = ex.trial.Before(ctx, s.num, s.Step, ex.a.store.want(s.Type, s.Resource))
+			err = ex.trial.Before(ctx, s.num, s.Step, previous)
 		})
 		return err
 	}

@@ -177,11 +177,20 @@ func (ex *execution) conclude(ctx context.Context, reach func(context.Context) e
 
 // migrationReason says why this order, or an unfinished attempt before it, may have migrated data, or is "".
 func (ex *execution) migrationReason() string {
-	switch once := slices.IndexFunc(ex.steps, func(s step) bool { return s.Once }); {
-	case once >= 0:
+	if once := slices.IndexFunc(ex.steps, func(s step) bool { return s.Once }); once >= 0 {
 		return "a command with once (" + ex.steps[once].Origin.Name + ") may have migrated data"
+	}
+
+	return ex.irreversibleReason()
+}
+
+// irreversibleReason is like migrationReason, but ignores the order's own commands with once.
+func (ex *execution) irreversibleReason() string {
+	switch {
 	case ex.trial != nil && ex.trial.Irreversible != "":
 		return ex.trial.Irreversible
+	case ex.a.health == nil:
+		return ""
 	}
 
 	return ex.a.health.IrreversibleReason(ex.owners())
@@ -229,7 +238,7 @@ func (ex *execution) decide(ctx context.Context, v verdict, reach func(context.C
 		return err
 	}
 
-	return ex.a.endTrial(ctx, ex.trial, risky.Rejection{})
+	return ex.a.endTrial(ctx, ex.trial, ex.buildFailure(v))
 }
 
 func (ex *execution) rejectionOf(v verdict) risky.Rejection {

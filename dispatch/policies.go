@@ -348,19 +348,37 @@ func (b policyBuilder) application(app *model.ApplicationRow, inherited model.Ef
 		last.Resources = append(last.Resources, res.Ref().Key)
 	}
 
-	for _, reaction := range reactions.All {
-		out.groups = append(out.groups, wire.RuleGroup{
+	out.groups = withReactions(out.groups, reactions.All)
+	out.digest = wire.Digest(model.ToJSON(out.groups))
+	b.applications[key] = out
+	return out
+}
+
+// withReactions adds the actions of an application's handlers to the groups of its resources.
+func withReactions(groups []wire.RuleGroup, reactions []plan.Reaction) []wire.RuleGroup {
+	var builds, others []wire.RuleGroup
+	for _, reaction := range reactions {
+		group := wire.RuleGroup{
 			Type:      reaction.Type,
 			Resources: []string{reaction.Resource},
 			Action:    reaction.Action,
 			Handles:   reaction.Handles,
+			Builds:    reaction.Builds,
 			Risky:     wireRisky(reaction.Risky),
-		})
+		}
+		if reaction.Builds {
+			builds = append(builds, group)
+		} else {
+			others = append(others, group)
+		}
 	}
 
-	out.digest = wire.Digest(model.ToJSON(out.groups))
-	b.applications[key] = out
-	return out
+	services := slices.IndexFunc(groups, func(group wire.RuleGroup) bool { return group.Type == model.TypeServices })
+	if services < 0 {
+		services = len(groups)
+	}
+
+	return slices.Concat(groups[:services], builds, groups[services:], others)
 }
 
 // canShareGroup reports whether two groups differ only in their lists of resources.

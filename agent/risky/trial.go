@@ -58,11 +58,12 @@ type entry struct {
 	Risky    bool
 	Recorded bool            // the ledger has a snapshot
 	Handles  bool            // it is an action that makes changed resources effective
+	Builds   bool            `json:",omitempty"` // it is a command that a rollback repeats for the old code
 	Once     bool            // it is an action that a rollback must not repeat
 	Migrates bool            // the resource may have converted its data
 	Added    bool            // the resource did not exist
 	Want     json.RawMessage `json:",omitempty"`
-	// Previous is the desired state before the change, if the resource matched it.
+	// Previous is the desired state before the change, if the resource matched it or is built from others.
 	Previous json.RawMessage `json:",omitempty"`
 }
 
@@ -159,7 +160,8 @@ func (r Record) Limit(s wire.Step) time.Duration {
 	switch {
 	case limit == 0:
 		return 0
-	case s.Risky == nil, slices.Contains([]string{"packages", "repos", "archives", "git", "containers"}, s.Type):
+	case s.Risky == nil, s.Builds, resourcetype.HoldsCode(s.Type),
+		slices.Contains([]string{"packages", "repos", "containers"}, s.Type):
 		return max(limit, minSlowStep)
 	}
 
@@ -172,7 +174,7 @@ func (r Record) Limit(s wire.Step) time.Duration {
 // means that the step must not run.
 func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.RawMessage) error {
 	err := t.update(func() error {
-		name := t.m.path(fmt.Sprintf("%s/%06d", entriesDir, num))
+		name := t.entryPath(num)
 		if t.Reason != "" {
 			return errors.New("the change has been undone")
 		}
@@ -206,6 +208,14 @@ func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.
 	}
 
 	return nil
+}
+
+func (t *Trial) entryPath(num int) string { return t.m.path(fmt.Sprintf("%s/%06d", entriesDir, num)) }
+
+// FoundResource reports whether step num of an open trial has started to change a resource that already existed.
+func (t *Trial) FoundResource(num int) bool {
+	var e entry
+	return readJSON(t.entryPath(num), &e) == nil && e.Recorded && !e.Added
 }
 
 // isVolatile reports whether the trial ends with its process, so that its steps need not wait for the disk. Nobody
@@ -253,9 +263,10 @@ func (t *Trial) noteIrreversible(e entry, s wire.Step, snapshotErr error) error 
 
 // snapshot prepares the rollback of one step of a risky change. It durably records the current state of the step's
 // resource, if resources of that type can be restored, and returns the entry from which the step is reverted. The entry
-// keeps the previous desired state only if the resource currently matches it.
+// keeps the previous desired state only if canReturnTo allows it.
 func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous json.RawMessage) (e entry, err error) {
 	e = entry{Num: num, Type: s.Type, Resource: s.Resource, Want: s.Want, Risky: s.Risky != nil}
+	e.Builds = s.Builds && s.Type == resourcetype.Commands
 	if s.Verb == wire.VerbAct {
 		e.Action = resource.Action{Verb: s.Action, Args: s.Args}
 		e.Handles = s.Handles != ""
@@ -287,7 +298,7 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 	want := s.Want
 	if s.Type == services {
 		want = json.RawMessage(`{"running":true}`)
-	} else if previous != nil && s.Verb != wire.VerbAct && matches(ctx, c, s.Resource, previous) {
+	} else if canReturnTo(ctx, c, s, previous) {
 		e.Previous = previous
 	}
 
@@ -307,6 +318,19 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 	}
 
 	return e, errors.Join(err, t.ledger.Sync())
+}
+
+// canReturnTo reports whether a rollback may apply the previous desired state of a step's resource. Normally the
+// resource must match it. But what was built from the old code can't, because the earlier steps have replaced that.
+func canReturnTo(ctx context.Context, c resource.Type, s wire.Step, previous json.RawMessage) bool {
+	switch {
+	case previous == nil:
+		return false
+	case s.Type == resourcetype.Commands && s.Builds, s.Type == resourcetype.Virtualenvs && s.Verb == wire.VerbRelease:
+		return true
+	}
+
+	return s.Verb != wire.VerbAct && matches(ctx, c, s.Resource, previous)
 }
 
 // arm sets the deadline after which a risky change is rolled back. It is called before each step, and does nothing

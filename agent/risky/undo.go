@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/muster-hq/muster/agent/edits"
 	"github.com/muster-hq/muster/agent/ownership"
@@ -210,6 +211,8 @@ func (u *rollback) undoAll(ctx context.Context) {
 			u.try(ctx, e, u.restoreService)
 		case e.isOldContainer():
 			u.try(ctx, e, u.restore)
+		case e.Builds:
+			u.try(ctx, e, u.rebuild)
 		case e.Action.Verb != "":
 			u.try(ctx, e, u.rerun)
 		}
@@ -241,7 +244,7 @@ func (e entry) isOldContainer() bool { return e.Type == resourcetype.Containers 
 // other resources, except the ones that an undo command needs.
 func (u *rollback) restoreResources(ctx context.Context) {
 	// A resource may need one that is restored later, as a directory needs its owner, so failures get a second attempt.
-	var failed []entry
+	var failed, postponed []entry
 	firstAttempt := func(ctx context.Context, e entry) error { //nolint:unparam // try needs this signature
 		if u.restore(ctx, e) != nil {
 			failed = append(failed, e)
@@ -254,12 +257,14 @@ func (u *rollback) restoreResources(ctx context.Context) {
 		switch {
 		case e.Type == services:
 			u.try(ctx, e, u.stopService)
-		case e.Action.Verb == "" && !u.holdsUndoProgram(e) && !e.isOldContainer():
+		case e.Type == resourcetype.Virtualenvs && !e.Added: // it may have to be built from the old requirements
+			postponed = append(postponed, e)
+		case e.Action.Verb == "" && !u.holdsUndoProgram(e) && !e.isOldContainer() && !e.Builds:
 			u.try(ctx, e, firstAttempt)
 		}
 	}
 
-	for _, e := range failed {
+	for _, e := range slices.Concat(failed, postponed) {
 		u.try(ctx, e, u.restore)
 	}
 }
@@ -296,7 +301,7 @@ func (u *rollback) runUndoCommands(ctx context.Context) {
 // try calls f with a time limit. An error or a panic goes into the report, and does not keep other steps from being
 // undone.
 func (u *rollback) try(ctx context.Context, e entry, f func(context.Context, entry) error) {
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.r.Limit(wire.Step{Type: e.Type, Risky: &wire.Risky{}}), minSlowStep))
+	ctx, cancel := context.WithTimeout(ctx, u.timeLimit(e))
 	defer cancel()
 
 	var err error
@@ -315,6 +320,16 @@ func (u *rollback) try(ctx context.Context, e entry, f func(context.Context, ent
 		}
 	}()
 	err = f(ctx, e)
+}
+
+// timeLimit returns how long undoing a step may take.
+func (u *rollback) timeLimit(e entry) time.Duration {
+	if scheduler, ok := u.Types.Get(e.Type).(resource.Scheduler); ok && e.Builds {
+		_, timeout := scheduler.Schedule(e.Previous)
+		return timeout + minSlowStep
+	}
+
+	return cmp.Or(u.r.Limit(wire.Step{Type: e.Type, Risky: &wire.Risky{}}), minSlowStep)
 }
 
 // name returns a path, or the kind and id of another resource.
@@ -434,6 +449,25 @@ func (u *rollback) repeat(ctx context.Context, e entry) error {
 
 	u.ran = append(u.ran, strings.TrimPrefix(e.Action.Verb, "try-")+" "+e.name())
 	_, err := u.act(ctx, e.Type, e.Resource, e.Action)
+	return err
+}
+
+// rebuild runs the old version of a command for the restored code. A command that ran because of its check runs only if
+// the check fails again.
+func (u *rollback) rebuild(ctx context.Context, e entry) error {
+	if e.Previous == nil {
+		return errors.New("the old version doesn't have this command")
+	}
+
+	if e.Action.Verb != "" {
+		return u.repeat(ctx, e)
+	}
+
+	diff, err := resource.Apply(ctx, u.Types.Get(e.Type), e.Resource, e.Previous)
+	if !diff.Empty() {
+		u.ran = append(u.ran, "run "+e.name())
+	}
+
 	return err
 }
 

@@ -422,6 +422,7 @@ func stepOf(task model.Task) wire.Step {
 		Notifies:   task.Notifies,
 		Handles:    task.Handles,
 		IfNotified: task.IfNotified,
+		Builds:     task.Builds,
 	}
 
 	if task.Risky != nil {
@@ -444,7 +445,7 @@ func (r *run) preferPreviousContent(ctx context.Context, step wire.Step, previou
 }
 
 // addStep appends a step to the plan. An action that has already succeeded is dropped, or made conditional if a changed
-// resource can still notify it. Actions follow the services, so dropping one does not shift the indexes in
+// resource can still notify it. The other actions follow the services, so dropping one does not shift the indexes in
 // Step.Restart.
 func (r *run) addStep(step wire.Step) {
 	if step.Verb == wire.VerbAct && slices.Contains(r.history.Done, actionKey(step)) {

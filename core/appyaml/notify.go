@@ -1,9 +1,11 @@
 package appyaml
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/typo"
@@ -60,7 +62,7 @@ func (x *expander) expandNotify() {
 				continue
 			}
 
-			actions, key := n.actions(notify)
+			actions, key := n.actions(resource, notify)
 			if handlers[key] == nil {
 				handlers[key] = notify.NewObject()
 				handlers[key].Set("on", notify.NewList())
@@ -85,8 +87,8 @@ func commandNames(app *yamldoc.Node) map[string]bool {
 	return names
 }
 
-// actions returns the actions for one "notify", and a key that is the same for the same actions.
-func (n *notifier) actions(notify *yamldoc.Node) (actions []*yamldoc.Node, key string) {
+// actions returns the actions for a resource's "notify", and a key that is the same for the same actions.
+func (n *notifier) actions(resource, notify *yamldoc.Node) (actions []*yamldoc.Node, key string) {
 	items := notify.Items
 	if notify.Kind == "string" {
 		items = []*yamldoc.Node{notify}
@@ -94,7 +96,7 @@ func (n *notifier) actions(notify *yamldoc.Node) (actions []*yamldoc.Node, key s
 
 	var all strings.Builder
 	for _, item := range items {
-		verb, target := n.action(item)
+		verb, target := n.action(resource, item)
 		action := item.NewObject()
 		action.Set("action", item.NewScalar(verb))
 		action.Set("resource", item.NewScalar(target))
@@ -106,7 +108,7 @@ func (n *notifier) actions(notify *yamldoc.Node) (actions []*yamldoc.Node, key s
 }
 
 // action parses a string such as "reload nginx" into a handler's action and the address of its target.
-func (n *notifier) action(item *yamldoc.Node) (verb, target string) {
+func (n *notifier) action(resource, item *yamldoc.Node) (verb, target string) {
 	verb, argument, _ := strings.Cut(item.Text(), " ")
 	argument = strings.TrimSpace(argument)
 	isOneName := resourcetype.IsTemplate(argument) || !strings.ContainsAny(argument, " ,")
@@ -116,7 +118,7 @@ func (n *notifier) action(item *yamldoc.Node) (verb, target string) {
 	case verb == "run":
 		return "execute", commandPrefix + n.command(item, argument)
 	case (verb == "reload" || verb == "restart") && isService:
-		return verb, servicePrefix + n.service(item, argument)
+		return verb, servicePrefix + n.service(resource, item, argument)
 	}
 
 	n.fail(item, "notify", `%.80q is not an action: write "reload SERVICE", "restart SERVICE" or "run COMMAND", `+
@@ -124,11 +126,22 @@ func (n *notifier) action(item *yamldoc.Node) (verb, target string) {
 	return "", ""
 }
 
+var (
+	shellItem     = regexp.MustCompile(`\$\{?item\b`)
+	shellSetsItem = regexp.MustCompile(`(^|[\s;(])(item=[^$]|item=\$\(|(for|read|read -r) item\b)`)
+)
+
 // command returns the name of the command to run. text is either the name of one of the application's commands, or a
 // shell command, which is then added to the application.
 func (n *notifier) command(item *yamldoc.Node, text string) string {
 	if n.commands[text] {
 		return text
+	}
+
+	if shellItem.MatchString(text) && !shellSetsItem.MatchString(text) {
+		n.fail(item, "notify", "a script is not a template, so the shell would find item empty: "+
+			"declare a command with the same each, pass the item under its environment, and run it by its name")
+		return ""
 	}
 
 	name := slug(text)
@@ -148,7 +161,7 @@ func (n *notifier) command(item *yamldoc.Node, text string) string {
 
 // service returns the name under which the application lists a service. A handler can only act on a listed service, so
 // another application's service is added to the list. It gets no "enabled" field, which leaves it as it is.
-func (n *notifier) service(item *yamldoc.Node, name string) string {
+func (n *notifier) service(resource, item *yamldoc.Node, name string) string {
 	for _, spelling := range []string{name, name + ".service", strings.TrimSuffix(name, ".service")} {
 		if n.services[spelling] {
 			return spelling
@@ -164,6 +177,13 @@ func (n *notifier) service(item *yamldoc.Node, name string) string {
 		return name
 	}
 
+	// Likewise, an item may select one of the listed services.
+	isForItem := model.ReadsItem(name) && resource.Get("each") != nil
+	prefix, _, _ := strings.Cut(name, "${")
+	if isForItem && slices.ContainsFunc(n.own, func(own string) bool { return strings.HasPrefix(own, prefix) }) {
+		return name
+	}
+
 	if len(n.services) < maxSimilarServices {
 		n.checkSpelling(item, name)
 	}
@@ -171,6 +191,10 @@ func (n *notifier) service(item *yamldoc.Node, name string) string {
 	service := item.NewObject()
 	service.Implied = true
 	service.Set("name", item.NewScalar(name))
+	if isForItem {
+		service.Set("each", resource.Get("each"))
+	}
+
 	n.appendTo("services", service)
 	n.services[name] = true
 	return name

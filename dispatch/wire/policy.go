@@ -39,9 +39,10 @@ type RuleGroup struct {
 	HandlersOnly bool `json:"handlersOnly,omitempty"`
 
 	// A group with an Action has one resource and no Rule. It is an action of a handler, and follows the resources of its
-	// application.
+	// application. A build precedes the services.
 	Action  string `json:"action,omitempty"`
 	Handles string `json:"handles,omitempty"` // as in Step
+	Builds  bool   `json:"builds,omitempty"`  // as in Step
 }
 
 // Rule limits the corrections of a resource. With the zero value drift is only reported.

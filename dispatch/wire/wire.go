@@ -120,6 +120,8 @@ type Step struct {
 	// Handles, for VerbAct, names the notification that stays due until this action succeeds.
 	Handles    string `json:"handles,omitempty"`
 	IfNotified bool   `json:"ifNotified,omitempty"` // for VerbAct: do nothing unless that notification is due
+	// Builds marks a step that prepares its application's code for the services. If it fails, the old code returns.
+	Builds bool `json:"builds,omitempty"`
 	// Monitor starts (true) or stops (false) watching the resource for drift. Nil changes nothing.
 	Monitor *bool           `json:"monitor,omitempty"`
 	Watch   json.RawMessage `json:"watch,omitempty"` // state to watch for, if it is not Want

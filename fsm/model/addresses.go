@@ -14,8 +14,22 @@ func IsAddress(on string) bool {
 	return ok && slices.Contains([]string{"file", "tree", "resource", "package"}, kind)
 }
 
+// IsCodeAddress reports whether an element of a handler's on list names a checkout, archive, virtualenv or tree.
+func IsCodeAddress(on string) bool {
+	kind, name, _ := strings.Cut(on, "://")
+	resourceType, _, _ := strings.Cut(name, "/")
+	return kind == "tree" || (kind == "resource" && resourcetype.HoldsCode(resourceType))
+}
+
 // FollowsResources reports whether a handler runs when a resource changes on the machine.
-func (h *Handler) FollowsResources() bool { return slices.ContainsFunc(h.On, IsAddress) }
+func (h *Handler) FollowsResources() bool {
+	return h.isForRemovedItems || slices.ContainsFunc(h.On, IsAddress)
+}
+
+// OnlyExecutes reports whether a handler has actions, and all of them run commands or files.
+func (h *Handler) OnlyExecutes() bool {
+	return len(h.Do) > 0 && !slices.ContainsFunc(h.Do, func(do Action) bool { return do.Action != "execute" })
+}
 
 // Addresses returns the addresses, such as "file://NAME", by which the handlers of an expanded application can refer to
 // a resource. It also works for a resource that the application no longer declares.
@@ -26,14 +40,15 @@ func (a *Application) Addresses(ref ResourceRef) []string {
 	case ref.Type == TypeFiles && inTree:
 		return []string{"file://" + ref.Name, "tree://" + tree}
 	case ref.Type == TypeFiles:
-		return []string{"file://" + declared}
+		return slices.Compact([]string{"file://" + declared, "file://" + ref.Name})
 	case ref.Type == TypeDirectories &&
 		(inTree || !slices.ContainsFunc(a.Directories, func(d Directory) bool { return d.Name == tree })):
 		return []string{"tree://" + tree}
 	case ref.Type == TypePackages:
 		return []string{"package://" + ref.Name}
 	case IsEntryType(ref.Type):
-		return []string{"resource://" + ref.Type + "/" + declared}
+		prefix := "resource://" + ref.Type + "/"
+		return slices.Compact([]string{prefix + declared, prefix + ref.Name})
 	}
 
 	return nil

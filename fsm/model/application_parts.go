@@ -182,6 +182,10 @@ type Handler struct {
 	// When is a condition. The handler is declared only if it is true.
 	When json.RawMessage `json:"when,omitempty"`
 
+	// isForRemovedItems marks a handler that Expand has added. It has no triggers, but keeps the actions available that
+	// the removal of an instance may notify.
+	isForRemovedItems bool
+
 	preserved
 }
 

@@ -48,6 +48,7 @@ type Task struct {
 	Notifies   []string        `json:"notifies,omitempty"`
 	Handles    string          `json:"handles,omitempty"`
 	IfNotified bool            `json:"ifNotified,omitempty"`
+	Builds     bool            `json:"builds,omitempty"`
 	Monitor    *bool           `json:"monitor,omitempty"` // see KeepsResource and ReleasesResource
 	Watch      json.RawMessage `json:"watch,omitempty"`
 	Purge      bool            `json:"purge,omitempty"`

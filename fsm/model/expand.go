@@ -117,6 +117,7 @@ func (a *ApplicationRow) newExpander(evaluate Evaluator) *expander {
 		to:        a.Unexpanded(),
 		evaluate:  evaluate,
 		instances: map[string][]string{},
+		loops:     map[string]*loop{},
 		seen:      map[string]bool{},
 		origins:   map[string]string{},
 	}
@@ -202,6 +203,7 @@ type expander struct {
 	from, to     *ApplicationRow
 	evaluate     Evaluator
 	instances    map[string][]string // addresses of the parts so far, by their declared address
+	loops        map[string]*loop    // the parts with "each" so far, by their declared address
 	seen         map[string]bool     // packages, services and accounts so far, as JSON
 	origins      map[string]string   // paths of the declared parts, by the paths of their instances
 	items, bytes int
@@ -217,6 +219,10 @@ type expander struct {
 // the output application. A part with an "each" field yields one instance per item, and any other part yields one.
 // Instances whose "when" condition is false are skipped.
 func (x *expander) part(p part) error {
+	if handler, ok := p.value.(*Handler); ok && x.followsItems(handler) {
+		return x.splitHandler(p, handler)
+	}
+
 	declaration := p.declaration()
 
 	// Register the part even if it yields no instances. Handlers that refer to it then drop the action, instead of failing
@@ -232,6 +238,10 @@ func (x *expander) part(p part) error {
 
 	fields := p.fields()
 	each := string(declaration.Each) // all instances share this copy, because the list may be long
+	if address := p.address(p.name()); each != "" && x.loops[address] == nil {
+		x.loops[address] = &loop{each: each}
+	}
+
 	indexOfKey := map[string]int{}
 	for i, item := range items {
 		wanted, err := x.when(declaration.When, item.Value)
@@ -402,6 +412,11 @@ func (x *expander) instance(p part, fields map[string]any, item Item, binding Bi
 		}
 	}
 
+	if binding.Each != "" {
+		own := x.loops[p.address(p.name())]
+		own.instances = append(own.instances, loopInstance{p.address(part{value: expanded}.name()), item})
+	}
+
 	return x.add(p, expanded)
 }
 
@@ -489,7 +504,7 @@ func (x *expander) add(p part, v preserver) error {
 
 // nameInstances rewrites the "on" and "do" lists of a handler, which is passed as decoded JSON and modified in place. A
 // handler can refer to a package or service with a templated name by repeating the template, as in service://${item}.
-// That template can't be evaluated for the handler, which has no item, so each such address is replaced with the
+// That template can't be evaluated for a trigger without an item, so each such address is replaced with the
 // addresses of all instances of the resource.
 func (x *expander) nameInstances(handler map[string]any) {
 	instances := func(address any) []any {
@@ -553,6 +568,11 @@ func (x *expander) resolveActions(h *Handler) error {
 		for _, address := range addresses {
 			actions = append(actions, Action{Action: do.Action, Resource: address})
 		}
+	}
+
+	// A handler without actions cancels the automatic restart, which the commands of a checkout must not do.
+	if len(actions) == 0 && h.OnlyExecutes() {
+		h.On = slices.DeleteFunc(h.On, IsCodeAddress)
 	}
 
 	h.Do = actions

@@ -39,3 +39,8 @@ func mountedPaths(want json.RawMessage) (paths []string) {
 
 	return paths
 }
+
+// HoldsCode reports whether the resources of a type fill a directory with a program, which may have to be built.
+func HoldsCode(resourceType string) bool {
+	return resourceType == "git" || resourceType == "archives" || resourceType == Virtualenvs
+}

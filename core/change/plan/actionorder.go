@@ -13,18 +13,20 @@ func isAfterServices(t model.Task) bool {
 }
 
 // advanceActions moves the actions that make the current application's new files take effect in front of its resources
-// after the services, which expect the services to run with those files. An action that one of these resources or a
-// later release may notify also stays at the end, where it runs only if it has been notified again.
+// after the services, which expect the services to run with those files.
 func (p *planner) advanceActions() {
-	tasks := p.draft.Tasks
-	first := slices.IndexFunc(tasks, func(t model.Task) bool { return t.AppID == p.app.ID && isAfterServices(t) })
-	if first < 0 {
-		return
+	first := slices.IndexFunc(p.draft.Tasks, func(t model.Task) bool { return t.AppID == p.app.ID && isAfterServices(t) })
+	if first >= 0 {
+		p.advance(first, p.findAdvancing(first))
 	}
+}
 
+// advance moves a set of tasks in front of the task with the number first. An action that one of the overtaken tasks
+// may notify also stays where it was, and runs there only if it has been notified again.
+func (p *planner) advance(first int, advancing map[int]bool) {
+	tasks := p.draft.Tasks
 	notifiedEarly := notificationsOf(tasks[:first])
 	notifiedLate := notificationsOf(tasks[first:])
-	advancing := p.findAdvancing(first)
 	var early, late []int
 	for num := first; num < len(tasks); num++ {
 		task := &tasks[num]
@@ -115,7 +117,12 @@ func (p *planner) needsLateResources(handler *model.Handler, do model.Action, ta
 		return true
 	}
 
-	switch target := p.app.Document.Resource(task.Origin.Type, task.Origin.Name).(type) {
+	return isPlacedAfterServices(p.app.Document.Resource(task.Origin.Type, task.Origin.Name))
+}
+
+// isPlacedAfterServices reports whether a file or an entry is applied after the services.
+func isPlacedAfterServices(res model.Resource) bool {
+	switch target := res.(type) {
 	case *model.File:
 		return target.Place == model.AfterServices
 	case *model.Entry:

@@ -225,6 +225,7 @@ func (p *planner) entry(e *model.Entry, t *model.Task, want map[string]any) erro
 // empty.
 func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any) error {
 	t.Place = e.Placed()
+	t.Builds = p.isBuild(e, want)
 
 	// The server decides which host runs the command, so the agent never sees this attribute.
 	if e.Type == resourcetype.Commands {
@@ -307,7 +308,7 @@ func (p *planner) writesInput(t *model.Task) bool {
 		return p.writesInputOf(p.app.Document.Entry(t.Type + "/" + t.Origin.Name))
 	}
 
-	return slices.ContainsFunc(resourcetype.InputFiles(t.Type, t.Want), p.writes)
+	return p.mayBeOutdated(t.Type, t.Origin.Name) || slices.ContainsFunc(resourcetype.InputFiles(t.Type, t.Want), p.writes)
 }
 
 // writesInputOf is like writesInput, for a resource that has not been rendered.
@@ -325,7 +326,7 @@ func (p *planner) writesInputOf(res model.Resource) bool {
 		})
 	}
 
-	return slices.ContainsFunc(inputs, p.writes)
+	return p.mayBeOutdated(e.Type, e.Name) || slices.ContainsFunc(inputs, p.writes)
 }
 
 func (p *planner) writes(file string) bool {

@@ -473,6 +473,10 @@ func (p *planner) apply(res model.Resource) {
 
 	// Record which handlers become due if the task changes the resource.
 	p.notify(&p.draft.Tasks[num], res.Ref())
+	if want["ensure"] == model.Absent {
+		p.omitBuilds(&p.draft.Tasks[num])
+	}
+
 	if p.reactions().Restarts(res) && (!alreadyPlanned || !slices.Contains(p.files, num)) {
 		p.files = append(p.files, num)
 	}

@@ -19,9 +19,12 @@ type Reaction struct {
 	// Type, Resource and Action say what the agent does after a correction, which never starts a service.
 	Type, Resource, Action string
 	Risky                  *model.Risky
+	// Builds is true for a command that code notifies, and that runs before the services.
+	Builds bool
 
 	handler *model.Handler
 	do      model.Action
+	target  model.Resource
 }
 
 // Reactions is what the handlers of an expanded application do when its resources change on a machine.
@@ -30,36 +33,61 @@ type Reactions struct {
 
 	doc      *model.Application
 	notifies map[string][]string // by address; a handler may be left without actions
+	// replacesRestart has the addresses whose handlers take the place of the automatic restart.
+	replacesRestart map[string]bool
+	// needsCode has the notifications of the commands that a checkout, archive, virtualenv or tree notifies.
+	needsCode map[string]bool
 }
 
 // ReactionsOf returns the actions that an application's handlers run when its resources change on the machine, and
 // which resources trigger each action. The application's templates must already be expanded.
 func ReactionsOf(doc *model.Application) Reactions {
-	out := Reactions{doc: doc, notifies: map[string][]string{}}
+	out := Reactions{
+		doc:             doc,
+		notifies:        map[string][]string{},
+		replacesRestart: map[string]bool{},
+		needsCode:       map[string]bool{},
+	}
+
 	for i := range doc.Handlers {
-		handler := &doc.Handlers[i]
-		if !handler.FollowsResources() {
-			continue
-		}
-
-		var notifications []string
-		for _, do := range handler.Do {
-			if reaction, ok := reactionOf(doc, handler, do); ok {
-				notifications = append(notifications, reaction.Handles)
-				out.All = append(out.All, reaction)
-			}
-		}
-
-		// A trigger is either the address of a resource or the key of a setting. Only resources matter here.
-		for _, trigger := range handler.On {
-			if model.IsAddress(trigger) {
-				out.notifies[trigger] = append(out.notifies[trigger], notifications...)
-			}
+		if handler := &doc.Handlers[i]; handler.FollowsResources() {
+			out.addHandler(handler)
 		}
 	}
 
 	out.All = compactReactions(out.All)
+	for i := range out.All {
+		reaction := &out.All[i]
+		reaction.Builds = out.needsCode[reaction.Handles] && !isPlacedAfterServices(reaction.target)
+	}
+
 	return out
+}
+
+func (x *Reactions) addHandler(handler *model.Handler) {
+	followsCode := slices.ContainsFunc(handler.On, model.IsCodeAddress)
+	var notifications []string
+	for _, do := range handler.Do {
+		reaction, ok := reactionOf(x.doc, handler, do)
+		if !ok {
+			continue
+		}
+
+		notifications = append(notifications, reaction.Handles)
+		x.All = append(x.All, reaction)
+		if followsCode && reaction.Action == actionRun {
+			x.needsCode[reaction.Handles] = true
+		}
+	}
+
+	// A trigger is either the address of a resource or the key of a setting. Only resources matter here.
+	onlyExecutes := handler.OnlyExecutes()
+	for _, trigger := range slicesx.Filter(handler.On, model.IsAddress) {
+		x.notifies[trigger] = append(x.notifies[trigger], notifications...)
+		if !onlyExecutes || !model.IsCodeAddress(trigger) {
+			x.replacesRestart[trigger] = true
+		}
+	}
 }
 
 // compactReactions removes repeated actions in place. An action keeps its last position, so that it still follows
@@ -105,24 +133,24 @@ func reactionOf(doc *model.Application, h *model.Handler, do model.Action) (Reac
 		return x, false
 	}
 
+	x.target = target
 	x.Resource = target.Ref().Key
 	x.Risky = inheritRisky(h.Risky, RiskyOf(doc, target))
 	return x, true
 }
 
-// lookup returns the notifications of a resource, and whether a handler names it.
-func (x Reactions) lookup(ref model.ResourceRef) (keys []string, named bool) {
+// lookup returns the notifications of a resource, and whether a handler replaces its automatic restart.
+func (x Reactions) lookup(ref model.ResourceRef) (keys []string, replacesRestart bool) {
 	if len(x.notifies) == 0 {
 		return nil, false
 	}
 
 	for _, address := range x.doc.Addresses(ref) {
-		more, ok := x.notifies[address]
-		keys = append(keys, more...)
-		named = named || ok
+		keys = append(keys, x.notifies[address]...)
+		replacesRestart = replacesRestart || x.replacesRestart[address]
 	}
 
-	return model.Union(keys), named
+	return model.Union(keys), replacesRestart
 }
 
 // Notified returns the notifications that become due when a resource changes.
@@ -132,14 +160,14 @@ func (x Reactions) Notified(ref model.ResourceRef) []string {
 }
 
 // Restarts reports whether a change of a resource automatically restarts the application's services. It does not if a
-// handler names the resource, unless the resource is an entry that sets "restart" explicitly.
+// handler names the resource, unless that handler only builds code, or the resource sets "restart" explicitly.
 func (x Reactions) Restarts(r model.Resource) bool {
 	if e, ok := r.(*model.Entry); len(x.notifies) == 0 || (ok && e.Restart != nil) {
 		return RestartsServices(r)
 	}
 
-	_, named := x.lookup(r.Ref())
-	return !named && RestartsServices(r)
+	_, isReplaced := x.lookup(r.Ref())
+	return !isReplaced && RestartsServices(r)
 }
 
 // reacting is an application on the planner's host with its reactions.
@@ -230,6 +258,7 @@ func (p *planner) addReactions() {
 		p.app = x.app
 		p.addRestarts()
 		p.addReactionsOf(func(Reaction) bool { return true })
+		p.advanceBuilds()
 		p.advanceActions()
 	}
 

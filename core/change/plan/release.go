@@ -429,6 +429,7 @@ func (m *removal) task(ref model.ResourceRef) model.Task {
 	t.Risky = m.risky[ref]
 	t.Notifies = m.notifies[ref]
 	m.p.notify(&t, ref)
+	m.p.omitBuilds(&t)
 	return t
 }
 

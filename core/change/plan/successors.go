@@ -334,6 +334,7 @@ func listBlockedApplies(tasks []model.Task) []taskRange {
 	files := filesOfTypes()
 	applies := indexApplies(tasks, files)
 	restarts := restartedBy(tasks)
+	builds := buildsByApplication(tasks)
 	blockedByService := applies.blockedByService(slices.ContainsFunc(tasks, isPackageRelease))
 	lastStop := lastServiceStop(tasks)
 
@@ -355,8 +356,11 @@ func listBlockedApplies(tasks []model.Task) []taskRange {
 			blocked[i] = blockedByService.with(blockedOnDisk).until(replacements)
 		case blockedOnDisk.found:
 			blocked[i] = blockedOnDisk
-		case replacements.found && (release.Type == "archives" || release.Type == "git"):
+		case replacements.found && resourcetype.HoldsCode(release.Type):
 			// A service may run from the old directory until it restarts, so this release waits until the end.
+		case release.Type == model.TypeFiles && isCode(release):
+			// A build must not see a file that its tree has lost.
+			blocked[i] = restarts[i].with(builds[release.AppID]).until(replacements)
 		default:
 			// If a service restarts because a file is dropped, the file must be gone by then.
 			blocked[i] = restarts[i].until(replacements)
@@ -393,6 +397,18 @@ func lastServiceStop(tasks []model.Task) int {
 	}
 
 	return -1
+}
+
+// buildsByApplication returns the ranges of the applies that build code, by the ID of their application.
+func buildsByApplication(tasks []model.Task) taskRanges {
+	builds := taskRanges{}
+	for i := range tasks {
+		if tasks[i].Builds && tasks[i].Verb == VerbApply {
+			builds.add(tasks[i].AppID, i)
+		}
+	}
+
+	return builds
 }
 
 // restartedBy returns, for each task, the range of applies that restart a service if that task changes something.

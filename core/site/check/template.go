@@ -354,7 +354,7 @@ func (c *checker) checkScript(app *application, t *template) {
 	environment := command.Get("environment")
 	for _, span := range scriptVariable.FindAllStringSubmatchIndex(script, -1) {
 		name := script[span[2]:span[3]]
-		isVariable := slices.Contains(app.keys, name) || isBuiltIn(name) || (name == itemVariable && t.hasItem())
+		isVariable := slices.Contains(app.keys, name) || isBuiltIn(name) || name == itemVariable
 		if !isVariable || environment.Get(name) != nil || environment.Text() != "" {
 			continue
 		}

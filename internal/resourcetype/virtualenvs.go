@@ -1,0 +1,4 @@
+package resourcetype
+
+// Virtualenvs is the name of the resource type of Virtualenv.
+const Virtualenvs = "virtualenvs"
