@@ -54,7 +54,7 @@ func (a *Agent) predictApply(
 	var p wire.Prediction
 	d, err := resource.Check(ctx, c, s.Resource, s.Want)
 	inputs := resourcetype.InputFiles(s.Type, s.Want)
-	inputs = slices.DeleteFunc(inputs, func(file string) bool { return !written[file] })
+	inputs = slices.DeleteFunc(inputs, func(file string) bool { return !isWritten(s, file, written) })
 	switch {
 	case err != nil:
 		p = wire.Prediction{Effect: effectUnknown, Detail: fmt.Sprintf("it cannot be checked yet: %.1000s", err)}
@@ -74,6 +74,22 @@ func (a *Agent) predictApply(
 
 	p.Foreign = p.Foreign && !a.hasManaged(s.Type, s.Resource)
 	return p
+}
+
+// isWritten reports whether an earlier step may write an input of the step s. The requirements of a virtualenv usually
+// arrive with a checkout or an archive.
+func isWritten(s wire.Step, input string, written map[string]bool) bool {
+	if s.Type != resourcetype.Virtualenvs {
+		return written[input]
+	}
+
+	for id := range written {
+		if name, _, _ := strings.Cut(id, "#"); strings.HasPrefix(input+"/", name+"/") {
+			return true
+		}
+	}
+
+	return false
 }
 
 // describeDiff converts the result of a check to a prediction. It sets Foreign if something that exists is altered.

@@ -126,7 +126,7 @@ func (s *search) isNamedBy(dir, arg string) bool {
 
 // hasMember reports whether a file is inside the resource, if that is a checkout or an archive.
 func (s *search) hasMember(file string) bool {
-	return oneOf("git archives", s.Type) && strings.HasPrefix(file, s.path+"/")
+	return oneOf("git archives virtualenvs", s.Type) && strings.HasPrefix(file, s.path+"/")
 }
 
 // byRecord returns the last thing that systemd or an account tool such as usermod logged about the resource, or "". It

@@ -54,6 +54,8 @@ func needNoRevert() map[string]string {
 		"timers":   "calendar command user environment persistent enabled",
 		"timezone": "zone",
 		"users":    "keepPassword system createHome gid", // the server sends gid as loginGroup
+
+		"virtualenvs": "path owner requirements packages python systemPackages environment",
 	}
 }
 

@@ -53,6 +53,11 @@ var targets = []target{
 	{"archives", `{"path": "$P", "source": "/app.tar", "owner": "eve"}`, ""},
 	{"git", `{"path": "$P", "url": "$REPOSITORY", "revision": "main", "owner": "eve"}`, ""},
 	{
+		// Installing pip would take seconds for each attack.
+		"virtualenvs", `{"path": "$P", "python": "/python3", "owner": "eve"}`,
+		`printf '#!/bin/sh\n[ $1 = -V ] || exec /usr/bin/python3 "$@" --without-pip' >python3; chmod +x python3`,
+	},
+	{
 		"sshkeys", `{"user": "$NAME", "keys": ["` + publicKey + `"]}`,
 		"install -d -o $EVE .$P; echo $NAME:x:$EVE:$EVE::$P:/bin/sh >>etc/passwd",
 	},

@@ -31,6 +31,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/system"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/resource/users"
+	"github.com/muster-hq/muster/agent/resource/virtualenvs"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
@@ -61,6 +62,7 @@ func resourceTypes(
 		firewall.New(m),
 		archives.New(m, state),
 		git.New(m),
+		virtualenvs.New(m),
 		plugin.New(m),
 		commands.New(m),
 		containers.New(editor, units),

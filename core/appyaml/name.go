@@ -28,7 +28,7 @@ var (
 func derivedName(resourceType string, fields *yamldoc.Node) (string, bool) {
 	text := func(key string) string { return fields.Get(key).Text() }
 	switch resourceType {
-	case "files", "directories", "trees", "links", "mounts", "git":
+	case "files", "directories", "trees", "links", "mounts", "git", "virtualenvs":
 		return slug(text("path")), true
 	case "archives":
 		return slug(text("path"), text("file")), true

@@ -226,6 +226,7 @@ func topLevelSynonyms() map[string]string {
 		"ini":          "ini_file ini_setting",
 		"links":        "symlink symlinks",
 		"archives":     "unarchive",
+		"virtualenvs":  "pip venv venvs",
 		"permissions":  "chmod chown modes perms",
 		"commands":     "exec shell script scripts cmd run",
 		"containers":   "container docker_container podman_container quadlets",

@@ -34,7 +34,7 @@ type Entry struct {
 	// The default depends on the type.
 	Place Place `json:"place"`
 	// Restart is whether to restart the application's services when the resource changes. The default is true only for
-	// `lines`, `blocks`, `ini`, `links`, `archives` and `git`.
+	// `lines`, `blocks`, `ini`, `links`, `archives`, `git` and `virtualenvs`.
 	Restart *bool `json:"restart"`
 	Handling
 	Declaration
@@ -132,7 +132,7 @@ func (e *Entry) Restarts() bool {
 		return *e.Restart
 	}
 
-	return slices.Contains([]string{"lines", "blocks", "ini", "links", "archives", "git"}, e.Type)
+	return slices.Contains([]string{"lines", "blocks", "ini", "links"}, e.Type) || resourcetype.HoldsCode(e.Type)
 }
 
 // EditedFile returns the path of the file of which the entry describes a part, or "".

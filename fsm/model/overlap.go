@@ -24,6 +24,15 @@ type Footprint struct {
 	links     map[string]string // absolute targets of symbolic links, by path
 	names     map[string]string // ids of hosts entries, by their names and aliases
 	duplicate *Overlap          // two hosts entries that share a name, or nil
+
+	virtualenvs map[string]*Entry // by path
+	paths       []placed          // of all resources that have one
+}
+
+// placed is a resource at a path.
+type placed struct {
+	Resource
+	path string
 }
 
 // holder is an archive or a git checkout. It manages the files in a directory, but only the machine knows which ones.
@@ -41,9 +50,14 @@ type write struct {
 
 // Footprint returns the footprint of a valid application.
 func (a *Application) Footprint() *Footprint {
-	f := &Footprint{links: map[string]string{}, names: map[string]string{}}
+	f := &Footprint{links: map[string]string{}, names: map[string]string{}, virtualenvs: map[string]*Entry{}}
 	for _, file := range a.AllFiles() {
 		f.writes = append(f.writes, write{label: fmt.Sprintf("file %.200q", file.Name), path: file.Path})
+		f.paths = append(f.paths, placed{file, file.Path})
+	}
+
+	for i := range a.Directories {
+		f.paths = append(f.paths, placed{&a.Directories[i], a.Directories[i].Path})
 	}
 
 	for i := range a.Entries {
@@ -61,7 +75,15 @@ func (a *Application) Footprint() *Footprint {
 func (f *Footprint) add(e *Entry) {
 	attributes := e.attributes()
 	target := stringAttribute(attributes, "path")
+	if target != "" && e.Type != "selinux" { // a rule for labels keeps nothing at its path
+		f.paths = append(f.paths, placed{e, target})
+	}
+
 	switch e.Type {
+	case resourcetype.Virtualenvs:
+		if attributes["ensure"] != Absent {
+			f.virtualenvs[target] = e
+		}
 	case "archives", "git":
 		f.addUnpacked(e, attributes)
 	case "links":
@@ -141,7 +163,7 @@ type Overlap struct {
 	Reason   string
 	Subjects []string // the path of the file, or the ids of the two hosts entries
 
-	entry *Entry // the archive or checkout, or nil
+	entry *Entry // the archive, checkout or virtualenv, or nil
 }
 
 func sharedName(name, first, second string) *Overlap {
@@ -165,7 +187,38 @@ func (f *Footprint) Overlap(other *Footprint) *Overlap {
 		}
 	}
 
+	if overlap := f.virtualenvOverlap(other); overlap != nil {
+		return overlap
+	}
+
 	return f.fileOverlap(other)
+}
+
+// virtualenvOverlap returns the first resource of other that rebuilding one of f's virtualenvs would discard, or nil.
+func (f *Footprint) virtualenvOverlap(other *Footprint) *Overlap {
+	if len(f.virtualenvs) == 0 {
+		return nil
+	}
+
+	budget := maxPatternMatches
+	for _, res := range other.paths {
+		// The virtualenv's own path may lead through the same link, so try the path as it is written too.
+		for _, name := range []string{res.path, f.follow(other.follow(res.path))} {
+			for end := len(name); end > 0 && budget > 0; end = strings.LastIndex(name[:end], "/") {
+				budget--
+				virtualenv := f.virtualenvs[name[:end]]
+				if virtualenv == nil || (end == len(name) && res.Ref().Type == resourcetype.Virtualenvs) {
+					continue
+				}
+
+				reason := fmt.Sprintf("%.200s would be discarded whenever the virtualenv %.200s is rebuilt: "+
+					"give the virtualenv its own directory, which Muster creates", res.Ref().Label(), name[:end])
+				return &Overlap{Reason: reason, Subjects: []string{res.path}, entry: virtualenv}
+			}
+		}
+	}
+
+	return nil
 }
 
 // fileOverlap detects a conflict between two applications on a host. A footprint lists the paths that an application

@@ -13,6 +13,7 @@ const PluginDir = "/etc/muster-agent/collections"
 func InputFiles(resourceType string, want json.RawMessage) []string {
 	var archive Archive
 	var link Link
+	var virtualenv Virtualenv
 	switch plugin, isPlugin := strings.CutPrefix(resourceType, PluginPrefix); {
 	case isPlugin:
 		return []string{PluginDir + "/" + plugin}
@@ -20,6 +21,8 @@ func InputFiles(resourceType string, want json.RawMessage) []string {
 		return []string{archive.Source}
 	case resourceType == "links" && json.Unmarshal(want, &link) == nil && link.Hard() && link.Force:
 		return []string{link.Target}
+	case resourceType == Virtualenvs && json.Unmarshal(want, &virtualenv) == nil && virtualenv.Requirements != "":
+		return []string{virtualenv.Requirements}
 	case resourceType == Containers:
 		return mountedPaths(want)
 	}

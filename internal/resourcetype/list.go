@@ -12,6 +12,7 @@ var definitions = sync.OnceValue(func() []Definition {
 	return []Definition{
 		archives(),
 		git(),
+		virtualenvs(),
 		firewall(),
 		links(),
 		permissions(),

@@ -99,7 +99,7 @@ func (d Definition) CheckSecrets(attributes []string) error {
 	for _, name := range attributes {
 		if d.field(name).Tag.Get("exposed") != "" {
 			return about(name).errorf("attribute %q: %w, which every user of the host could see: "+
-				"pass the secret in environment, or mount a file with it", name, ErrReadsSecret)
+				"pass the secret in environment, or in a file", name, ErrReadsSecret)
 		}
 	}
 

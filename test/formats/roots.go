@@ -122,6 +122,7 @@ func namedFormats() map[string]string {
 		"agent/sealing-keys":  "agent.sealingKeys",
 		"agent/standalone":    "agent/standalone.history",
 		"agent/step-note":     "agent.stepNote",
+		"agent/virtualenv":    "agent/resource/virtualenvs.record",
 
 		// The originals that an agent restores when it releases a resource.
 		"original/archives":    "agent/resource/archives.original",
@@ -139,6 +140,7 @@ func namedFormats() map[string]string {
 		"original/text":        "agent/resource/textfile.savedPart",
 		"original/text-file":   "agent/resource/textfile.File",
 		"original/users":       "agent/resource/users.account",
+		"original/virtualenvs": "agent/resource/virtualenvs.original",
 	}
 
 	for kind, description := range messageKinds() {

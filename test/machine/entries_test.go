@@ -78,8 +78,8 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 			continue
 		}
 
-		if d.Name == resourcetype.Playbooks {
-			continue // it needs Ansible, and has a test of its own
+		if d.Name == resourcetype.Playbooks || d.Name == resourcetype.Virtualenvs {
+			continue // they need Ansible or Python, and have their own tests
 		}
 
 		sample, ok := sampleEntries()[d.Name]

@@ -54,6 +54,7 @@ func sampleFiles() map[string]string {
 		"sysctl":       "/etc/sysctl.d/*muster*",
 		"timers":       "/etc/systemd/system/*sample*.timer",
 		"timezone":     "/etc/localtime",
+		"virtualenvs":  "", // the virtual machine has no python3-venv
 	}
 }
 

@@ -127,7 +127,7 @@ func (in *installation) unknownRepository(p *model.Package, sources string) stri
 // checkConfiguredPrograms warns about the first file for a program that nothing in the site installs.
 func (in *installation) checkConfiguredPrograms() {
 	mayInstall := slices.ContainsFunc(in.expanded.Entries, func(e model.Entry) bool {
-		return e.Type == resourcetype.Commands || e.Type == "archives"
+		return e.Type == resourcetype.Commands || e.Type == "archives" || e.Type == resourcetype.Virtualenvs
 	})
 	if mayInstall {
 		return
