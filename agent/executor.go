@@ -479,16 +479,10 @@ func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		// The first report may have no outcome. It shows that the agent is working on a long first step.
-		for reported := -1; sleep.For(ctx, progressInterval); {
-			if r := ex.result(); len(r.Outcomes) > reported {
-				reported = len(r.Outcomes)
-				r.Reached = reported
-				if final := ex.finalSteps(); final < reported {
-					r.Outcomes = r.Outcomes[:final]
-					r.Times = nil
-					r.Details = slices.DeleteFunc(r.Details, func(d wire.StepResult) bool { return d.Step >= final })
-				}
-
+		reported := wire.Result{Reached: -1}
+		for sleep.For(ctx, progressInterval) {
+			if r := ex.progress(); r.Reached > reported.Reached || r.Undoing != reported.Undoing {
+				reported = r
 				ex.a.outbox.setProgress(&r)
 			}
 		}
@@ -498,6 +492,32 @@ func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 		cancel()
 		wg.Wait()
 	}
+}
+
+// progress returns the report about an order that is still running.
+func (ex *execution) progress() wire.Result {
+	r := ex.result()
+	r.Reached = len(r.Outcomes)
+	if final := ex.finalSteps(); final < r.Reached {
+		r.Outcomes = r.Outcomes[:final]
+		r.Times = nil
+		r.Details = slices.DeleteFunc(r.Details, func(d wire.StepResult) bool { return d.Step >= final })
+	}
+
+	if ex.trial == nil {
+		return r
+	}
+
+	// The trial in memory belongs to the executor's goroutine, and doesn't know what the guard has decided.
+	if trial, _ := risky.ReadRecord(ex.a.stateDir); trial.ID == ex.order.ID && trial.Reason != "" {
+		r.Undoing = true
+		r.FailedStep = trial.FailedStep
+		if len(trial.Broken) > 0 && trial.Step < len(ex.steps) && ex.steps[trial.Step].controlsUnit() {
+			r.FailedStep = &trial.Step
+		}
+	}
+
+	return r
 }
 
 // finish completes an order after its last step. It keeps or reverts the order, updates the records of how the agent

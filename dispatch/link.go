@@ -542,7 +542,8 @@ func (d *Dispatcher) onResult(ctx context.Context, l *link, data []byte) error {
 func (d *Dispatcher) commitResult(ctx context.Context, agent *model.Agent, result wire.Result) error {
 	what := "result of agent " + agent.ID
 	record := func(tx *state.Tx) error {
-		if err := agents.RecordProgress(tx, agent.ID, result.Order, result.Reached); err != nil {
+		progress := model.OrderProgress{Reached: result.Reached, Undoing: result.Undoing, FailedStep: result.FailedStep}
+		if err := agents.RecordProgress(tx, agent.ID, result.Order, progress); err != nil {
 			return err
 		}
 

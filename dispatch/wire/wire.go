@@ -254,6 +254,9 @@ type Result struct {
 	At       time.Time    `json:"at"`
 	// Reached is how many steps of a running order have ended. Outcomes lacks the ones that a rollback could change.
 	Reached int `json:"reached,omitempty"`
+	// Undoing is true while the agent rolls a running order back. FailedStep is then the step that caused it, if any.
+	Undoing    bool `json:"undoing,omitempty"`
+	FailedStep *int `json:"failedStep,omitempty"`
 }
 
 // Alert reports that a watched resource has drifted, or is compliant again. If it cannot be checked, the only attribute

@@ -259,11 +259,19 @@ type Order struct {
 	Issued   time.Time `json:"issued"`
 	Expires  time.Time `json:"expires"`
 	Answered bool      `json:"answered,omitempty"` // the agent has replied at least once
-	Reached  int       `json:"reached,omitempty"`  // see dispatch/wire.Result
 	Cancel   bool      `json:"cancel,omitempty"`
 	Done     bool      `json:"done,omitempty"`
 
 	Concurrency int `json:"concurrency,omitempty"` // see dispatch/wire.Order
+
+	OrderProgress
+}
+
+// OrderProgress is what an agent has reported about a running order. See dispatch/wire.Result.
+type OrderProgress struct {
+	Reached    int  `json:"reached,omitempty"`
+	Undoing    bool `json:"undoing,omitempty"`
+	FailedStep *int `json:"failedStep,omitempty"`
 }
 
 // Table names the table of orders.

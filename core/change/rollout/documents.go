@@ -671,20 +671,11 @@ func (v Viewer) findStep(
 			continue
 		}
 
-		// The agent withholds results while it may still roll the change back.
-		isChecking := false
-		order, isSent := state.Get[model.Order](v.State, c.Order)
-		if isSent && want == model.TaskPending && v.See.Secrets(c.Secrets) {
-			i = min(max(i, order.Reached), len(tasks)-1)
-			isChecking = order.Reached >= len(tasks)
+		doc.Step = fmt.Sprintf("%d of %d: %s", i+1, len(tasks), tasks[i].Title())
+		if want == model.TaskPending && v.See.Secrets(c.Secrets) {
+			i, doc.Step = agents.CurrentStep(v.State, c, tasks)
 		}
 
-		activity := tasks[i].Title()
-		if isChecking {
-			activity = "checking the result (services must stay up for 10 seconds)"
-		}
-
-		doc.Step = fmt.Sprintf("%d of %d: %s", i+1, len(tasks), activity)
 		return c, tasks[i]
 	}
 

@@ -82,17 +82,6 @@ func recordEnd(tx *state.Tx, c *model.Change) error {
 	return notify.ChangeEnded(tx, c)
 }
 
-// RecordProgress records how many steps of a running order have ended, even if their results are not final.
-func RecordProgress(tx *state.Tx, agentID, orderID string, reached int) error {
-	o, ok := state.Edit[model.Order](tx, orderID)
-	if !ok || o.AgentID != agentID || reached <= o.Reached {
-		return nil
-	}
-
-	o.Reached = reached
-	return state.Put(tx, o)
-}
-
 // recordSteps copies step results into the tasks of c, with secrets masked, and reports whether any result was new. It
 // also deletes the drift records of resources that the agent has stopped watching. The caller stores c.
 func recordSteps(tx *state.Tx, c *model.Change, outs []StepOutcome) (updated bool) {

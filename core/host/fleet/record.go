@@ -51,8 +51,12 @@ type record struct {
 	osFamily      string
 	addresses     []string // the main one first
 	profile       profile
-	idle          bool   // see document.SetOwnState
-	planned       uint64 // sequence number of the last deferred plan processed for the host
+	idle          bool // see document.SetOwnState
+
+	step        string        // of the running change
+	stepSecrets []model.Owner // whose secrets a reader of step must be allowed to see
+
+	planned uint64 // sequence number of the last deferred plan processed for the host
 
 	isJustAccepted bool // its agent learns that it was accepted when it next asks
 }
@@ -375,7 +379,7 @@ func lackedWork(r state.Reader, hostID string) string {
 // resume a rollout first.
 func (rec *record) readProgress(r state.Reader) (since time.Time, isHalted bool) {
 	if c := agents.FirstOpen(r, rec.base.UUID); c != nil {
-		rec.base.Reason = cmp.Or(currentStep(r, c), agents.ChangeWaitReason(r, nil, c))
+		rec.base.Reason = cmp.Or(rec.readStep(r, c), agents.ChangeWaitReason(r, nil, c))
 		rec.rollout = c.Rollout
 		return c.Created, c.Order == "" && agents.HaltedHolder(r, c, nil) != nil
 	}
@@ -389,20 +393,28 @@ func (rec *record) readProgress(r state.Reader) (since time.Time, isHalted bool)
 	return ro.Created, ro.HaltIn(r.Epoch()) != ""
 }
 
-// currentStep describes the step that an open change is running, or returns "" if the change waits.
-func currentStep(r state.Reader, c *model.Change) string {
+// runningReason replaces the current step for readers who may not see the secrets of the change.
+const runningReason = "Running a change"
+
+// readStep returns what every reader may know about the step that an open change is running, or "" if the change waits.
+func (rec *record) readStep(r state.Reader, c *model.Change) string {
 	if c.Order == "" || c.Canceled || agents.HostWaitReason(r, c.HostID) != "" {
 		return ""
 	}
 
 	tasks := lookup.WithTasks(r, c).Tasks
-	for i := range tasks {
-		if tasks[i].Status() == model.TaskPending {
-			return fmt.Sprintf("Step %d of %d: %s", i+1, len(tasks), tasks[i].Title())
-		}
+	if model.FirstTask(tasks, model.TaskPending) < 0 {
+		return ""
 	}
 
-	return ""
+	_, step := agents.CurrentStep(r, c, tasks)
+	rec.step = "Step " + step
+	rec.stepSecrets = c.Secrets
+	if len(c.Secrets) > 0 {
+		return runningReason
+	}
+
+	return rec.step
 }
 
 func driftReason(drift []*model.DriftRow) (reason string, since time.Time) {

@@ -96,10 +96,14 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	return h
 }
 
-// SummaryFor returns the host's summary with the details of its failure that a caller may see. With a nil see, it
-// returns what every reader may see.
+// SummaryFor returns the host's summary with the details of its failure or progress that a caller may see. With a nil
+// see, it returns what every reader may see.
 func (h *Host) SummaryFor(see resolve.See) model.HostSummary {
 	summary := h.Summary
+	if summary.Reason == runningReason && see != nil && see.Secrets(h.stepSecrets) {
+		summary.Reason = h.step
+	}
+
 	if summary.Failure != nil && see != nil {
 		summary.Failure = h.failure.For(see.Secrets)
 	}
