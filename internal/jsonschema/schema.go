@@ -331,7 +331,7 @@ func (s *Schema) check(c *Checker, value json.RawMessage, mask Mask) error {
 		return errors.New("it is not one of the allowed values")
 	}
 
-	return errors.New(explain(violation))
+	return &Violation{message: explain(violation), causes: invalid, value: v}
 }
 
 // convert returns the number or boolean that a string spells, or a number or boolean as a string. It returns nil if

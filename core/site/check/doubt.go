@@ -1,6 +1,7 @@
 package check
 
 import (
+	"errors"
 	"regexp"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freemarker"
+	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
 // doubt says how far a variable of a sample may be from the one that real hosts have.
@@ -156,3 +158,18 @@ func (in *installation) doubtOfFailure(failure *freemarker.Error, templates []*t
 
 	return level
 }
+
+// doubtOfValue returns how likely it is that a stand-in has made a parameter's value invalid. ofDefault is the doubt
+// about the templates in the parameter's default.
+func (in *installation) doubtOfValue(f failure, ofDefault doubt) doubt {
+	violation, isViolation := errors.AsType[*jsonschema.Violation](f.err)
+	hasRightType := in.active[f.key] != nil && in.doubts[f.key] == unknownValue
+	if isViolation && hasRightType && !violation.MayBeDueTo(sampleName, sampleNetwork, lookup.MaskText, "ssh-ed25519") {
+		return certain
+	}
+
+	return max(ofDefault, in.doubts[f.key])
+}
+
+// sampleNetwork starts the addresses of made-up hosts.
+const sampleNetwork = "192.0.2."

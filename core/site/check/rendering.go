@@ -375,7 +375,7 @@ func (in *installation) judge(f failure) {
 	case in.app.IsInvalid && len(f.templates) == 0, in.app.IsInvalid && f.label == "":
 		return // ReadSite has reported it
 	case f.key != "":
-		level = max(level, in.doubts[f.key])
+		level = in.doubtOfValue(f, level)
 		p.message = f.label + ": " + p.message
 		if s := in.active[f.key]; s != nil {
 			p.at = s.node

@@ -199,6 +199,24 @@ func similarKey(key string, known []string) string {
 // leadingVariable matches the start of an expression in FreeMarker or Jinja.
 var leadingVariable = regexp.MustCompile(`(?:\$\{|\{\{\s*)([A-Za-z_]\w*)`)
 
+// addressVariable matches the facts that have a host's IPv4 address.
+var addressVariable = regexp.MustCompile(`_facts\W+(address|ip)\b|ansible_\w+.ipv4`)
+
+// computingAdvice says what to do instead of writing the template text in a setting.
+func (c *checker) computingAdvice(s *setting, text string) string {
+	if addressVariable.MatchString(text) {
+		return "for the host's address, write !setting {property: ip.INTERFACE}"
+	}
+
+	for _, app := range c.applications {
+		if app.FromLibrary && slices.Contains(app.keys, s.row.BaseKey()) {
+			return "set the value for each host, or copy " + app.Name + " from the library and compute it in its defaults"
+		}
+	}
+
+	return "compute the value in the application's defaults instead"
+}
+
 // checkLiteral warns if a string within n, which is part of a setting's value, tries to read a variable.
 func (c *checker) checkLiteral(s *setting, n *yamldoc.Node, used map[string]bool) {
 	for _, found := range leadingVariable.FindAllStringSubmatch(n.Text(), -1) {
@@ -210,8 +228,8 @@ func (c *checker) checkLiteral(s *setting, n *yamldoc.Node, used map[string]bool
 		}
 
 		if used[name] || isBuiltIn(name) || isAnsibleVariable(name) {
-			c.warn(n, "the value of the setting %q is not a template, so it can't read %s: "+
-				"compute the value in the application's defaults instead", s.Key, name)
+			c.warn(n, "the value of the setting %q is not a template, so it can't read %s: %s",
+				s.Key, name, c.computingAdvice(s, n.Text()))
 			return
 		}
 	}

@@ -138,6 +138,10 @@ func (c *checker) checkText(app *application, t *template) {
 		}
 	}
 
+	if !app.FromLibrary && !t.IsScript && !strings.HasPrefix(t.options.Start, "<%") {
+		c.checkPuppetTags(app, t)
+	}
+
 	if t.IsScript && !app.FromLibrary {
 		c.checkScript(app, t)
 	}
@@ -164,6 +168,39 @@ func (c *checker) checkText(app *application, t *template) {
 		c.checkComparisons(app, t)
 		c.checkGreaterThan(app, t)
 		c.checkTruthiness(app, t)
+		c.checkShellArguments(app, t)
+	}
+}
+
+// shellArgument matches an interpolation such as ${1}.
+var shellArgument = regexp.MustCompile(`^\$\{(\d+)\}$`)
+
+// checkShellArguments warns about a shell's positional parameters, which a template replaces with their number.
+func (c *checker) checkShellArguments(app *application, t *template) {
+	source := t.source()
+	for _, part := range freemarker.Parts(source, t.options) {
+		found := shellArgument.FindStringSubmatch(source[part.Start:part.End])
+		if found != nil && part.Kind == freemarker.InterpolationPart {
+			c.warn(t.AtOffset(part.Start), "%s: %s becomes the number %s: if it is for a shell, put it in <#noparse>, "+
+				"or set verbatim: true", app.Title(), found[0], found[1])
+		}
+	}
+}
+
+// puppetTag matches the tags of ERB and EPP that read a variable of Puppet or Chef, and the blocks that are exempt.
+// Other tags may be for the program that reads the file, as in Rails's <%= ENV["HOME"] %>.
+var puppetTag = regexp.MustCompile(`(?s:<#no[pP]arse>.*?</#no[pP]arse>)|` +
+	`<%[=\s-][^%\n]*?(?:\B[@$][a-z_:]|\b(?:scope|node)[.\[])[^%\n]*%>`)
+
+// checkPuppetTags warns about the first tag of a Puppet template in a string.
+func (c *checker) checkPuppetTags(app *application, t *template) {
+	source := t.source()
+	for _, span := range puppetTag.FindAllStringIndex(source, -1) {
+		if tag := source[span[0]:span[1]]; strings.HasPrefix(tag, "<%") {
+			c.warn(t.AtOffset(span[0]), "%s: %.60s is ERB or EPP, which would reach the host unchanged: "+
+				"write ${NAME}, <#if …> or <#list …>, or put it in <#noparse> if you mean it", app.Title(), tag)
+			return
+		}
 	}
 }
 
