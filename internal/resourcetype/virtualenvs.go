@@ -83,7 +83,7 @@ func (v *Virtualenv) checkInput(attribute, name string) error {
 
 	if strings.HasPrefix(name, v.Path+"/") {
 		return about(attribute, "path").errorf(
-			"%s is inside the virtualenv, so a rebuild would delete it: give the virtualenv its own directory", attribute)
+			"%s is inside the virtualenv, so a rebuild would delete it: choose another path for the virtualenv", attribute)
 	}
 
 	return checkPath(attribute, name)
