@@ -120,6 +120,8 @@ type Step struct {
 	// Handles, for VerbAct, names the notification that stays due until this action succeeds.
 	Handles    string `json:"handles,omitempty"`
 	IfNotified bool   `json:"ifNotified,omitempty"` // for VerbAct: do nothing unless that notification is due
+	// Builds marks a step that prepares its application's code for the services. If it fails, the old code returns.
+	Builds bool `json:"builds,omitempty"`
 	// Monitor starts (true) or stops (false) watching the resource for drift. Nil changes nothing.
 	Monitor *bool           `json:"monitor,omitempty"`
 	Watch   json.RawMessage `json:"watch,omitempty"` // state to watch for, if it is not Want
@@ -252,6 +254,9 @@ type Result struct {
 	At       time.Time    `json:"at"`
 	// Reached is how many steps of a running order have ended. Outcomes lacks the ones that a rollback could change.
 	Reached int `json:"reached,omitempty"`
+	// Undoing is true while the agent rolls a running order back. FailedStep is then the step that caused it, if any.
+	Undoing    bool `json:"undoing,omitempty"`
+	FailedStep *int `json:"failedStep,omitempty"`
 }
 
 // Alert reports that a watched resource has drifted, or is compliant again. If it cannot be checked, the only attribute
