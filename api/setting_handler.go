@@ -65,10 +65,9 @@ func replaceSettings(c *call, tx *state.Tx, at scope, doc model.SettingBulk) (an
 			"you do not see secret settings, so you may not replace the whole list: use no_delete=true")
 	}
 
-	// As in a PUT of one setting, an omitted schema is kept, and only null removes it.
 	for i, s := range *doc.Settings {
-		if old, ok := state.Get[model.SettingRow](tx, model.SettingKey(at.owner.ID, s.Key)); ok && len(s.Schema) == 0 {
-			(*doc.Settings)[i].Schema = old.Schema
+		if old, ok := state.Get[model.SettingRow](tx, model.SettingKey(at.owner.ID, s.Key)); ok {
+			(*doc.Settings)[i] = withOmittedFields(s, old)
 		}
 	}
 
@@ -82,6 +81,22 @@ func replaceSettings(c *call, tx *state.Tx, at scope, doc model.SettingBulk) (an
 
 	// The response also has settings that were not sent. Concurrent changes to them must not cause a conflict.
 	return list(lookup.Settings(tx.Untracked(), at.owner, c.showOptions(at.permissions))), nil
+}
+
+// withOmittedFields completes a setting as a PUT of one setting would. Only null removes its schema, and only false
+// makes an addition replace the value, so a client that doesn't know these fields can't lose them.
+func withOmittedFields(doc model.Setting, old *model.SettingRow) model.Setting {
+	// An addition can't be secret, so it doesn't inherit the mark of a secret that it replaces.
+	replacesSecret := doc.IsAddition() && !old.Add && model.ParseSecrecy(old.Schema).Whole()
+	if len(doc.Schema) == 0 && !replacesSecret {
+		doc.Schema = old.Schema
+	}
+
+	if doc.Add == nil {
+		doc.Add = new(old.Add)
+	}
+
+	return doc
 }
 
 // storeAwaitedInstallation stores the installation that owns the settings in the path, if a role will assign it only
@@ -111,6 +126,15 @@ func checkReferences(c *call, tx *state.Tx, at scope) error {
 	}
 
 	return err
+}
+
+// warnOfHiddenAdditions warns about the additions that a revision hides from the hosts that the caller may see.
+func warnOfHiddenAdditions(c *call, tx *state.Tx, at scope) {
+	for _, warning := range state.Notes[delivery.AdditionWarning](tx) {
+		if at.mayRead(warning.Host) {
+			c.addWarnings([]string{warning.Text})
+		}
+	}
 }
 
 // settingResponse returns the response to a change of a setting, or err if that is not nil. The stored value may be a

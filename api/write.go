@@ -354,6 +354,7 @@ func deliverWrite(c *call, tx *state.Tx, at scope, value any) (_ any, err error)
 		return nil, err
 	}
 
+	warnOfHiddenAdditions(c, tx, at)
 	if build, ok := value.(afterDelivery); ok {
 		if value, err = build(); err != nil {
 			return nil, err

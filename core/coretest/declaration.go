@@ -154,8 +154,10 @@ func (o *declared) child(typeName, name string) *declared {
 // keep declares a stored setting. Without a value, it equals whatever the server has.
 func (o *declared) keep(row *model.SettingRow) {
 	o.isDeclared = true
-	o.put("settings", row.Name,
-		map[string]any{"key": row.Name, "link": row.Link, "property": row.Property, "hosts": row.Hosts, "sealed": row.Sealed})
+	o.put("settings", row.Name, map[string]any{
+		"key": row.Name, "add": row.Add,
+		"link": row.Link, "property": row.Property, "hosts": row.Hosts, "sealed": row.Sealed,
+	})
 }
 
 // put adds or updates the named item of a list, or removes it if item is nil.

@@ -238,7 +238,7 @@ func roleReasons(r state.Reader, hostID string) (reasons []string) {
 	m := lookup.Membership(r, hostID)
 	for _, role := range lookup.Roles(r, m.Kept) {
 		reasons = append(reasons, fmt.Sprintf(
-			"not applied: its facts no longer match the role %q, whose applications stay until you uninstall them", role.Name))
+			"not applied: its facts no longer match the role %q, whose %s", role.Name, lookup.KeptParts(r, role)))
 	}
 
 	if m.Problem != "" {

@@ -409,6 +409,10 @@ func (c *RevisionChanges) settingFields(setting *model.SettingRow) map[string]an
 		"schema":   setting.Schema,
 	}
 
+	if setting.Add {
+		fields["add"] = true
+	}
+
 	switch {
 	case setting.Hosts != "" || len(setting.Value) == 0:
 		// The members of a host list are not versioned, and the caller may not be allowed to read all of them.

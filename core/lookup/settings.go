@@ -56,6 +56,21 @@ func SettingRows(r state.Reader, ownerID string) []*model.SettingRow {
 		func(s *model.SettingRow) string { return s.Name })
 }
 
+// HasAdditions reports whether any of an owner's settings is an addition.
+func HasAdditions(r state.Reader, ownerID string) bool {
+	return slices.ContainsFunc(SettingRows(r, ownerID), func(s *model.SettingRow) bool { return s.Add })
+}
+
+// KeptParts says what a host keeps of a role that its facts no longer match, and how to remove that.
+func KeptParts(r state.Reader, role *model.RoleRow) string {
+	if HasAdditions(r, role.ID) {
+		return "additions stay until you uninstall the applications that only this role assigns, " +
+			"or change a label of the host if there are none"
+	}
+
+	return "applications stay until you uninstall them"
+}
+
 // OwnSettings returns an owner's settings as they are stored, including secrets. Use it to copy them.
 func OwnSettings(r state.Reader, o model.Owner) []model.Setting {
 	out := []model.Setting{}
@@ -68,6 +83,11 @@ func OwnSettings(r state.Reader, o model.Owner) []model.Setting {
 
 // SettingDoc returns the document of a stored setting, without masking its value.
 func SettingDoc(s *model.SettingRow) model.Setting {
+	var add *bool
+	if s.Add {
+		add = new(true)
+	}
+
 	return model.Setting{
 		UUID:      s.ID,
 		Version:   s.Version,
@@ -76,6 +96,7 @@ func SettingDoc(s *model.SettingRow) model.Setting {
 		Link:      s.Link,
 		Property:  s.Property,
 		Schema:    s.Schema,
+		Add:       add,
 		Hosts:     s.Hosts,
 		Sealed:    s.Sealed,
 		Generated: s.Generated || s.AppID != "",

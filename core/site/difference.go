@@ -378,10 +378,10 @@ func displayedBeside(item, other *ordered.Object) any {
 	return withoutSecrets(item)
 }
 
-// sameSource reports whether two settings get their values in the same way: directly, or from a link, a property, a
-// host selector or a sealed secret.
+// sameSource reports whether two settings get their values in the same way: directly, as an addition, or from a link,
+// a property, a host selector or a sealed secret.
 func sameSource(a, b *ordered.Object) bool {
-	return !slices.ContainsFunc([]string{"link", "property", "hosts", "sealed"}, func(key string) bool {
+	return !slices.ContainsFunc([]string{"add", "link", "property", "hosts", "sealed"}, func(key string) bool {
 		return IsEmpty(a.Get(key)) != IsEmpty(b.Get(key))
 	})
 }
@@ -392,6 +392,10 @@ func WithoutServerValues(s *ordered.Object) *ordered.Object {
 	s = s.Clone()
 	s.RemoveValueForKey("generated")
 	s.RemoveValueForKey("problem")
+	if s.Get("add") == false {
+		s.RemoveValueForKey("add")
+	}
+
 	if !IsEmpty(s.Get("hosts")) {
 		s.RemoveValueForKey("value")
 	}
@@ -464,7 +468,11 @@ func shortSetting(v *ordered.Object) (any, bool) {
 	}
 
 	if (isSecret(v) || holdsSecret(v)) && !HasOnlyReferences(v) {
-		return archive.Mask, true
+		value = archive.Mask
+	}
+
+	if v.Get("add") == true {
+		return TagAdd + " " + string(model.ToJSON(value)), true
 	}
 
 	return value, true

@@ -12,6 +12,7 @@ const (
 	TagHosts    = "!hosts"
 	TagSealed   = "!sealed"
 	TagRef      = "!ref"
+	TagAdd      = "!add"
 	TagGenerate = "!generate"
 )
 

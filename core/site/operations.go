@@ -209,6 +209,7 @@ func (d *Difference) updates() (ops []Operation) {
 		lists[list] = Items(o.Doc, list)
 	}
 
+	stored := Items(d.server.Doc, "settings")
 	var settings []any
 	var deletions []Operation
 	for _, f := range d.Fields {
@@ -217,7 +218,7 @@ func (d *Difference) updates() (ops []Operation) {
 			deletions = append(deletions, o.itemOp(f.list, "delete", f.item))
 		case item == nil: // a file's content, or a field of the document
 		case f.list == "settings":
-			settings = append(settings, settingBody(item))
+			settings = append(settings, settingBody(item, stored[f.item]))
 		case f.Server == nil:
 			ops = append(ops, o.op(f.list+".create").withBody(item))
 		default:
@@ -237,8 +238,15 @@ func (d *Difference) updates() (ops []Operation) {
 	return append(ops, deletions...)
 }
 
-// settingBody returns a setting in the form in which it is written. A mask keeps the stored secret.
-func settingBody(setting *ordered.Object) *ordered.Object {
+// settingBody returns a setting in the form in which it is written. A mask keeps the stored secret. stored is the
+// server's version of the setting, or nil.
+func settingBody(setting, stored *ordered.Object) *ordered.Object {
+	// The server keeps an addition unless the request says otherwise.
+	if stored != nil && stored.Get("add") == true && setting.Get("add") != true {
+		setting = setting.Clone()
+		setting.SetValueForKey("add", false)
+	}
+
 	if isUnknownSecret(setting) {
 		setting = setting.Clone()
 		setting.SetValueForKey("value", archive.Mask)

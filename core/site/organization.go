@@ -210,6 +210,7 @@ func (l *loader) addHiddenSecrets(o *Object) {
 		}
 
 		hidden := model.Setting{UUID: row.ID, Key: row.Name, Schema: model.SecretSchema(nil), Sealed: row.Sealed}
+		hidden.Add = lookup.SettingDoc(row).Add
 		o.unmasked = withSetting(cmp.Or(o.unmasked, o.Doc), hidden)
 		hidden.Value = json.RawMessage(lookup.Mask)
 		o.Doc = withSetting(o.Doc, hidden)

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // OverriddenIn returns the hosts of an environment on which a setting that no site owns takes precedence over a site's
@@ -116,14 +117,43 @@ func overrideReasons(r state.Reader, host *model.HostRow, declared, manual setti
 		application := lookup.ApplicationName(r, installed.AppID)
 		ours := declared.nearest(r, owners, application)
 		for key, theirs := range manual.nearest(r, owners, application) {
-			if own, ok := ours[key]; ok && theirs.distance < own.distance {
-				reasons = append(reasons, fmt.Sprintf("%s is set to %s on %s, which overrides the site's %s",
-					key, shownValue(r, theirs.row, own.row), ownerText(r, theirs.row.Owner), shownValue(r, own.row, theirs.row)))
+			own, ok := ours[key]
+			switch {
+			case !ok:
+			case own.row.Add || theirs.row.Add:
+				stack := resolve.ChainOf(r, lookup.OwnerOf(installed)).Stack(r, key)
+				reasons = append(reasons, additionReasons(r, stack, declared, manual)...)
+			case theirs.distance < own.distance:
+				reasons = append(reasons, overrideReason(r, theirs.row, own.row))
 			}
 		}
 	}
 
 	return slices.Compact(slices.Sorted(slices.Values(reasons)))
+}
+
+func overrideReason(r state.Reader, manual, declared *model.SettingRow) string {
+	return fmt.Sprintf("%s is set to %s on %s, which overrides the site's %s",
+		manual.BaseKey(), shownValue(r, manual, declared), ownerText(r, manual.Owner), shownValue(r, declared, manual))
+}
+
+// additionReasons is like overrideReasons for a key with additions, where more than the nearest setting applies.
+func additionReasons(r state.Reader, stack resolve.Stack, declared, manual settingsByOwner) (reasons []string) {
+	replaced := slicesx.Filter(stack.Replaced, declared.has)
+	for _, row := range slicesx.Filter(stack.Applied, manual.has) {
+		if row.Add {
+			reasons = append(reasons, fmt.Sprintf("%s has the addition %s on %s, which is not in the site",
+				row.BaseKey(), shownValue(r, row, row), ownerText(r, row.Owner)))
+		} else if len(replaced) > 0 {
+			reasons = append(reasons, overrideReason(r, row, replaced[len(replaced)-1]))
+		}
+	}
+
+	return reasons
+}
+
+func (all settingsByOwner) has(row *model.SettingRow) bool {
+	return slices.ContainsFunc(all[row.Owner.ID], func(other *model.SettingRow) bool { return other.Name == row.Name })
 }
 
 // candidate is a setting that an installation inherits. The candidate with the smallest distance takes precedence.

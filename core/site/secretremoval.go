@@ -103,7 +103,7 @@ func (c *Comparison) keepReplacedSecrets(server, local *Object, changed map[unit
 // keepSecret notes a setting of a server's object for Record, unless someone has replaced its secret with a plain
 // value, a link or a reference.
 func (c *Comparison) keepSecret(o *Object, row *model.SettingRow) {
-	if row.Kind() != model.SettingSimple || len(row.References) > 0 || !isSecretRow(c.org.State, row) {
+	if row.Kind() != model.SettingSimple || row.IsComposed() || !isSecretRow(c.org.State, row) {
 		return
 	}
 

@@ -15,11 +15,19 @@ type Explanation struct {
 	Problem string `json:"problem,omitempty"`
 	// Candidates are all settings of the key that may apply, nearest first, and the parameter's default.
 	Candidates []Candidate `json:"candidates"`
+	// Entries has the origin of each item or field of a value with additions, if the caller may read all their owners.
+	Entries []EntryOrigin `json:"entries,omitempty"`
 	// Way lists the paths through which a link or references lead to the value.
 	Way []string `json:"way"`
 	// Unused is true if nothing else in the organization refers to the key. It is computed only on request.
 	Unused  bool   `json:"unused,omitempty"`
 	Similar string `json:"similar,omitempty"` // if it is unused: the most similar key
+}
+
+// EntryOrigin says which setting has contributed an item of a list or a field of a map.
+type EntryOrigin struct {
+	Entry string `json:"entry"` // its name or key; otherwise its value, or its position if the value may be secret
+	From  string `json:"from"`  // path of the setting
 }
 
 // Candidate is a setting or default that may apply.
@@ -29,8 +37,9 @@ type Candidate struct {
 	Value    json.RawMessage `json:"value,omitempty"`                          // any JSON
 	Link     string          `json:"link,omitempty"`                           // the setting that it refers to
 	Property string          `json:"property,omitempty"`                       // the property that it refers to
+	Add      bool            `json:"add,omitempty"`                            // it extends the value of the levels before it
 	Final    bool            `json:"final"`                                    // nearer levels cannot override it
-	Counts   bool            `json:"counts"`                                   // it is the one that applies
+	Counts   bool            `json:"counts"`                                   // it applies, alone or with additions
 	Why      string          `json:"why,omitempty"`                            // why it does not apply
 	Hidden   bool            `json:"hidden,omitempty"`                         // the caller may not see its value
 }

@@ -199,7 +199,7 @@ func (s *SettingRow) BaseKey() string { return s.Owner.BaseKey(s.Name) }
 // IsForOneApplication reports whether a role's setting applies to a single application.
 func (s *SettingRow) IsForOneApplication() bool { return len(s.BaseKey()) != len(s.Name) }
 
-// ReferencesOf returns the range of an organization's settings that contain references, at all levels.
+// ReferencesOf returns the range of an organization's additions and settings with references, at all levels.
 func ReferencesOf(orgID string) string { return "references/" + orgID }
 
 // ApplicationSettingsOf returns the range of the settings that an organization's roles have for single applications.

@@ -19,6 +19,10 @@ type Setting struct {
 	// Schema is the JSON Schema of the value. It defaults to the schema of the parameter with the same key.
 	Schema json.RawMessage `json:"schema,omitempty"`
 
+	// Add makes the value, a list or a map, extend the inherited value instead of replacing it. An update that omits the
+	// field keeps it.
+	Add *bool `json:"add,omitempty"`
+
 	// Hosts is a host selector. Muster keeps the value up to date as the list of matching hosts.
 	Hosts string `json:"hosts,omitempty"`
 	// Sealed is a secret value encrypted with muster secret seal. Setting a value replaces it.
@@ -79,6 +83,10 @@ func (s *Setting) Validate() error {
 
 	if _, err := ReferencedKeys(s.Value); err != nil {
 		return Errorf(Invalid, "setting %q: %v", s.Key, err)
+	}
+
+	if err := s.validateAddition(); err != nil {
+		return err
 	}
 
 	return s.validateSource()
@@ -257,6 +265,7 @@ type SettingRow struct {
 	Link     string          `json:"link,omitempty"`
 	Property string          `json:"property,omitempty"`
 	Schema   json.RawMessage `json:"schema,omitempty"`
+	Add      bool            `json:"add,omitempty"` // see Setting
 	// Approved marks an address or path that a cluster administrator wrote, and that may therefore point to the node
 	// itself.
 	Approved bool `json:"approved,omitempty"`
@@ -296,7 +305,7 @@ func (s *SettingRow) Ranges() []string {
 		r = append(r, HostListsOf(s.Owner.OrgID), AllHostLists)
 	}
 
-	if len(s.References) > 0 {
+	if s.IsComposed() {
 		r = append(r, ReferencesOf(s.Owner.OrgID))
 	}
 

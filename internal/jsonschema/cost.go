@@ -161,6 +161,8 @@ func (c *Checker) Check(s *Schema, value json.RawMessage) error {
 type Mask struct {
 	Text   string // the placeholder
 	Inside bool   // whether strings that contain Text are placeholders too
+
+	Partial bool // whether the value, a list or an object, may have more entries than it shows
 }
 
 func (m Mask) hides(text string) bool {

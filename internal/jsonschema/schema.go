@@ -320,7 +320,7 @@ func (s *Schema) check(c *Checker, value json.RawMessage, mask Mask) error {
 	}
 
 	violation := leaf(invalid)
-	if mask.Text != "" && bytes.Contains(value, []byte(mask.Text)) {
+	if mask.Partial || (mask.Text != "" && bytes.Contains(value, []byte(mask.Text))) {
 		violation = certainLeaf(invalid, v, mask)
 		if violation == nil {
 			return nil
@@ -331,8 +331,18 @@ func (s *Schema) check(c *Checker, value json.RawMessage, mask Mask) error {
 		return errors.New("it is not one of the allowed values")
 	}
 
-	return errors.New(explain(violation))
+	return &Violation{Path: violation.InstanceLocation, message: explain(violation)}
 }
+
+// Violation is the error for a value that doesn't match its schema.
+type Violation struct {
+	Path []string // the fields and indexes that lead to the invalid part
+
+	message string
+}
+
+// Error says where and why the value is invalid.
+func (v *Violation) Error() string { return v.message }
 
 // convert returns the number or boolean that a string spells, or a number or boolean as a string. It returns nil if
 // there is no such value, or if the schema does not ask for its type.
@@ -372,6 +382,10 @@ func certainLeaf(e *jsonschema.ValidationError, value any, mask Mask) (first *js
 		return nil
 	}
 
+	if mask.Partial && len(e.InstanceLocation) == 0 && dependsOnOtherEntries(e.ErrorKind) {
+		return nil
+	}
+
 	alternatives := false
 	switch e.ErrorKind.(type) {
 	case *kind.AnyOf, *kind.OneOf:
@@ -399,6 +413,17 @@ func certainLeaf(e *jsonschema.ValidationError, value any, mask Mask) (first *js
 	}
 
 	return first
+}
+
+// dependsOnOtherEntries reports whether a list or an object could lose a violation by gaining entries.
+func dependsOnOtherEntries(violation jsonschema.ErrorKind) bool {
+	switch violation.(type) {
+	case *kind.MinItems, *kind.MinProperties, *kind.Required, *kind.Dependency, *kind.DependentRequired,
+		*kind.Contains, *kind.MinContains, *kind.Const, *kind.Enum, *kind.Not:
+		return true
+	}
+
+	return false
 }
 
 // valueAt returns a part of a decoded value, or nil.

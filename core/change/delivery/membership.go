@@ -1,15 +1,19 @@
 package delivery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"path"
 	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/core/host/instances"
@@ -83,11 +87,11 @@ func roleMatcher(r state.Reader, orgID string) *fleet.RoleMatcher {
 type membershipPlanner struct {
 	r         state.Reader
 	matcher   *fleet.RoleMatcher
-	conflicts map[[2]string]string // by the ids of two roles
+	conflicts map[[2]string]*model.SettingConflict // by the ids of two roles
 }
 
 func newMembershipPlanner(r state.Reader, orgID string) *membershipPlanner {
-	return &membershipPlanner{r, roleMatcher(r, orgID), map[[2]string]string{}}
+	return &membershipPlanner{r, roleMatcher(r, orgID), map[[2]string]*model.SettingConflict{}}
 }
 
 // next returns a host's stored membership (its roles and the applications that they assign), and the membership that it
@@ -150,7 +154,7 @@ func (p *membershipPlanner) matchingRoles(h *model.HostRow, old model.Membership
 }
 
 // retainUnmatched adds to next the roles that the host stopped matching without a user asking for it. Leaving would
-// uninstall applications, so such a role is retained as long as it is the only source of one.
+// uninstall applications, so such a role is retained as long as it is the only source of one, or has additions.
 func (p *membershipPlanner) retainUnmatched(next *model.MembershipRow, old model.MembershipRow, cause roleCause) {
 	fromMatching := slices.Clone(next.AppIDs)
 	for _, role := range lookup.Roles(p.r, old.Roles) {
@@ -163,12 +167,32 @@ func (p *membershipPlanner) retainUnmatched(next *model.MembershipRow, old model
 			return !installed || !installation.ByRole || slices.Contains(fromMatching, id)
 		})
 
-		if len(apps) > 0 {
+		if len(apps) > 0 || p.keepsAdditions(next.HostID, role, fromMatching, cause) {
 			next.Roles = append(next.Roles, role.ID)
 			next.Kept = append(next.Kept, role.ID)
 			next.AppIDs = appendNew(next.AppIDs, apps...)
 		}
 	}
+}
+
+// keepsAdditions reports whether a host retains a role for its additions, whose entries a wrong fact must not remove. A
+// user ends that by changing a label of the host, or by uninstalling an application that no matching role assigns.
+func (p *membershipPlanner) keepsAdditions(hostID string, role *model.RoleRow, assigned []string, cause roleCause) bool {
+	isUninstalled := func(appID string) bool {
+		_, isInstalled := state.Find[model.InstallationRow](p.r, model.InstallationOf(hostID, appID))
+		return !isInstalled && !slices.Contains(assigned, appID)
+	}
+	if !lookup.HasAdditions(p.r, role.ID) || slices.ContainsFunc(role.AppIDs, isUninstalled) {
+		return false
+	}
+
+	if cause.was == nil {
+		return true
+	}
+
+	old, existed := state.Get[model.HostRow](cause.was, hostID)
+	current, exists := state.Get[model.HostRow](p.r, hostID)
+	return existed && exists && maps.Equal(old.Labels, current.Labels)
 }
 
 func appendNew(list []string, items ...string) []string {
@@ -181,7 +205,7 @@ func appendNew(list []string, items ...string) []string {
 	return list
 }
 
-// conflict returns the first roleConflict between any two of the roles, or "".
+// conflict returns the reason of the first roleConflict between any two of the roles, or "".
 func (p *membershipPlanner) conflict(roles []*model.RoleRow) string {
 	for i, b := range roles {
 		for _, a := range roles[:i] {
@@ -190,8 +214,8 @@ func (p *membershipPlanner) conflict(roles []*model.RoleRow) string {
 				p.conflicts[pair] = roleConflict(p.r, a, b)
 			}
 
-			if text := p.conflicts[pair]; text != "" {
-				return text
+			if conflict := p.conflicts[pair]; conflict != nil {
+				return conflict.Reason
 			}
 		}
 	}
@@ -199,25 +223,91 @@ func (p *membershipPlanner) conflict(roles []*model.RoleRow) string {
 	return ""
 }
 
-// roleConflict describes a setting that two roles with the same priority set to different values, or returns "".
-func roleConflict(r state.Reader, a, b *model.RoleRow) string {
-	if a.Priority != b.Priority {
-		return ""
-	}
-
-	if a.Name > b.Name {
-		a, b = b, a
-	}
-
-	others := lookup.SettingRows(r, b.ID)
-	for _, s := range lookup.SettingRows(r, a.ID) {
-		i := slices.IndexFunc(others, func(o *model.SettingRow) bool { return o.Name == s.Name })
-		if i >= 0 && !isSameSetting(s, others[i]) {
-			return fmt.Sprintf("the roles %q and %q give the setting %q different values", a.Name, b.Name, s.Name)
+// problemError turns the problem of a membership that p has computed into a Conflict that says how to solve it.
+func (p *membershipPlanner) problemError(host *model.HostRow, problem string) error {
+	for _, conflict := range p.conflicts {
+		if conflict != nil && conflict.Reason == problem {
+			return errRoleConflict(p.r, host, conflict)
 		}
 	}
 
-	return ""
+	// The only other problem is that the host has no agent.
+	return newRoleConflictError(p.r, host, func(name string) string {
+		return fmt.Sprintf("host %s: %s: leave it out of the role's selector, for example by a label", name, problem)
+	})
+}
+
+// roleConflict describes the settings about which two roles with the same priority disagree, or returns nil.
+func roleConflict(r state.Reader, a, b *model.RoleRow) *model.SettingConflict {
+	if a.Priority != b.Priority {
+		return nil
+	}
+
+	var first *model.SettingConflict
+	var keys []string
+	others := lookup.SettingRows(r, b.ID)
+	for _, s := range lookup.SettingRows(r, a.ID) {
+		i := slices.IndexFunc(others, func(o *model.SettingRow) bool { return o.Name == s.Name })
+		if i < 0 {
+			continue
+		}
+
+		if conflict := RoleSettingConflict(r, s, others[i]); conflict != nil {
+			first = cmp.Or(first, conflict)
+			keys = append(keys, strconv.Quote(s.Name))
+		}
+	}
+
+	if len(keys) < 2 {
+		return first
+	}
+
+	const maxNamed = 5
+	advice := first.Advice + ". They also disagree about " + model.FirstNames(keys[1:], maxNamed)
+	return &model.SettingConflict{Reason: first.Reason, Advice: advice}
+}
+
+// RoleSettingConflict returns why no host can have two settings with the same key, which belong to roles with the same
+// priority, or nil. Whether an addition can extend an ordinary setting is only decided for each host.
+func RoleSettingConflict(r state.Reader, a, b *model.SettingRow) *model.SettingConflict {
+	if a.Add != b.Add || (!a.Add && isSameSetting(a, b)) {
+		return nil
+	}
+
+	roleName := func(setting *model.SettingRow) string { return path.Base(lookup.OwnerPath(r, setting.Owner)) }
+	if roleName(a) > roleName(b) {
+		a, b = b, a
+	}
+
+	if a.Add {
+		return resolve.AdditionConflict(r, a, b)
+	}
+
+	advice := "set a higher priority on one role, use the same value, or change a selector"
+	if kind := additionKind(r, a); kind != "" && kind == additionKind(r, b) {
+		advice = "write !add before both values to combine them (with a priority, the entries of one role would be lost)"
+	}
+
+	return &model.SettingConflict{
+		Reason: fmt.Sprintf("the roles %q and %q give the setting %q different values", roleName(a), roleName(b), a.Name),
+		Advice: advice,
+	}
+}
+
+// additionKind returns the model.CollectionKind of a setting that could become an addition, or "". It doesn't reveal
+// the type of a secret.
+func additionKind(r state.Reader, row *model.SettingRow) string {
+	kind := model.CollectionKind(row.Value)
+	if kind == "" || row.Kind() != model.SettingSimple || row.Hosts != "" {
+		return ""
+	}
+
+	secrecy := lookup.ParameterSchema(r, row.Owner, row.Name).Secrecy.Or(model.ParseSecrecy(row.Schema))
+	if secrecy.Whole() && secrecy.IsWrittenIn(row.Value) {
+		return ""
+	}
+
+	return kind
 }
 
 // isSameSetting reports whether two settings produce the same value. Host lists are compared by selector only, because
@@ -230,7 +320,8 @@ func isSameSetting(a, b *model.SettingRow) bool {
 	return a.Hosts != "" || (a.Stamp == b.Stamp && model.IsSameJSON(a.Value, b.Value))
 }
 
-// RoleConflictError is a Conflict between a host and the roles that it would have. Its message names the host.
+// RoleConflictError is a Conflict between a host and the roles or additions that it would have. Its message names
+// the host.
 type RoleConflictError struct {
 	Host *model.HostRow
 
@@ -246,20 +337,20 @@ func (e *RoleConflictError) Unwrap() error { return e.named }
 // WithoutHost returns the error for someone who may not see the host.
 func (e *RoleConflictError) WithoutHost() error { return e.anonymous }
 
-// errRoleConflict turns the problem of a host's membership into a Conflict that says how to solve it.
-func errRoleConflict(r state.Reader, h *model.HostRow, conflict string, lacksAgent bool) error {
-	describe := func(host string) error {
-		if lacksAgent {
-			return model.Errorf(model.Conflict, "host %s: %s: leave it out of the role's selector, for example by a label",
-				host, conflict)
-		}
-
-		return model.Errorf(model.Conflict,
-			"%s, and the host %s would have both: set a higher priority on one role, use the same value, or change a selector",
-			conflict, host)
+// newRoleConflictError returns the error with the message that describe builds around a host's name.
+func newRoleConflictError(r state.Reader, h *model.HostRow, describe func(host string) string) error {
+	return &RoleConflictError{
+		Host:      h,
+		named:     model.Errorf(model.Conflict, "%s", describe(lookup.HostPath(r, h))),
+		anonymous: model.Errorf(model.Conflict, "%s", describe("(hidden)")),
 	}
+}
 
-	return &RoleConflictError{Host: h, named: describe(lookup.HostPath(r, h)), anonymous: describe("(hidden)")}
+// errRoleConflict returns the error for a host that would have two roles which disagree.
+func errRoleConflict(r state.Reader, h *model.HostRow, conflict *model.SettingConflict) error {
+	return newRoleConflictError(r, h, func(host string) string {
+		return fmt.Sprintf("%s, and the host %s would have both: %s", conflict.Reason, host, conflict.Advice)
+	})
 }
 
 // outdatedHosts returns the sorted IDs of the hosts that a move makes join or leave roles.
@@ -305,7 +396,7 @@ func checkRoleConflicts(tx *state.Tx, w *write) error {
 
 		_, next := memberships.next(host, causeOfWrite(earlier, id))
 		if next.Problem != "" && next.Problem != lookup.Membership(earlier, id).Problem {
-			return errRoleConflict(r, host, next.Problem, next.LacksAgent)
+			return memberships.problemError(host, next.Problem)
 		}
 	}
 

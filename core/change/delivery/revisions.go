@@ -83,6 +83,10 @@ func (w *write) deliverRevision(tx *state.Tx, ro *model.RolloutRow, diff revisio
 		return err
 	}
 
+	if err := checkAdditions(tx, diff, len(others) > 0); err != nil {
+		return err
+	}
+
 	reach := noteReach(tx, w.Track, diff, others)
 	held := diff
 	if len(others) == 0 {

@@ -135,13 +135,13 @@ func checkRoleSettings(tx *state.Tx, matcher *fleet.RoleMatcher) error {
 // checkNoCommonHost returns Conflict if two roles set a key to different values and some host has both roles.
 func checkNoCommonHost(r state.Reader, a, b *model.RoleRow) error {
 	conflict := roleConflict(r, a, b)
-	if conflict == "" {
+	if conflict == nil {
 		return nil
 	}
 
 	for _, m := range state.List[model.MembershipRow](r, model.MembersOf(a.ID)) {
 		if h, ok := state.Get[model.HostRow](r, m.HostID); ok && slices.Contains(m.Roles, b.ID) {
-			return errRoleConflict(r, h, conflict, false)
+			return errRoleConflict(r, h, conflict)
 		}
 	}
 

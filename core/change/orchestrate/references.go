@@ -41,7 +41,7 @@ func (p *settingWriter) noteReferences(tx *state.Tx, row, old *model.SettingRow)
 		return model.Errorf(model.Invalid, "setting %q: %v", row.Name, err)
 	}
 
-	if len(row.References) == 0 {
+	if !row.IsComposed() {
 		return nil
 	}
 
@@ -49,21 +49,26 @@ func (p *settingWriter) noteReferences(tx *state.Tx, row, old *model.SettingRow)
 		return err
 	}
 
-	isNew := old == nil || len(old.References) == 0
+	isNew := old == nil || !old.IsComposed()
 	if isNew && len(state.Keys[model.SettingRow](tx, model.ReferencesOf(row.Owner.OrgID))) >= maxReferringSettings {
-		return model.Errorf(model.Conflict, "this organization has %d settings with references, which is the maximum: "+
-			"set them on roles instead of single hosts", maxReferringSettings)
+		return model.Errorf(model.Conflict, "this organization has %d settings with references or additions, "+
+			"which is the maximum: set them on roles instead of single hosts", maxReferringSettings)
 	}
 
 	tx.Note(writtenReference(row.Key()))
 	return nil
 }
 
-// checkMayRefer returns an Invalid error if a setting can't contain references.
+// checkMayRefer returns an Invalid error if a setting can't contain references or be an addition.
 func (p *settingWriter) checkMayRefer(row *model.SettingRow) error {
 	if row.Kind() != model.SettingSimple {
 		return model.Errorf(model.Invalid, "setting %q: the default of a link or a property cannot contain a reference",
 			row.Name)
+	}
+
+	if row.Add && p.isForMachines(row.Name) {
+		return model.Errorf(model.Invalid,
+			"setting %q: platforms and distributions cannot read additions: set the whole value instead", row.Name)
 	}
 
 	if p.isForMachines(row.Name) {
@@ -330,8 +335,8 @@ func (c *referenceChecker) brokenReference(
 	}
 
 	for _, row := range referring {
-		active := resolve.ActiveSetting(c.r, chain, row.BaseKey())
-		if active != nil && active.Key() == row.Key() && plan.MayRead(c.r, installed, row.BaseKey()) {
+		isRow := func(applied *model.SettingRow) bool { return applied.Key() == row.Key() }
+		if slices.ContainsFunc(chain.Stack(c.r, row.BaseKey()).Applied, isRow) && plan.MayRead(c.r, installed, row.BaseKey()) {
 			return row
 		}
 	}

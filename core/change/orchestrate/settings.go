@@ -72,6 +72,12 @@ func (p *settingWriter) readAbove(r state.Reader) {
 // check for link cycles. It can fail with an Invalid error, or a Conflict error if an inherited setting with this key
 // is final.
 func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingRow) (*model.SettingRow, error) {
+	// The client may not know that an update keeps the field.
+	if old != nil && old.Add && doc.IsAddition() && model.CollectionKind(doc.Value) == "" {
+		return nil, model.Errorf(model.Invalid, "setting %q is an addition, which requires a list or a map: "+
+			"to store another value, pass --add=false or delete the setting first", doc.Key)
+	}
+
 	if err := doc.Validate(); err != nil {
 		return nil, err
 	}
@@ -110,6 +116,7 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 		Link:     doc.Link,
 		Property: doc.Property,
 		Schema:   doc.Schema,
+		Add:      doc.IsAddition(),
 		Hosts:    doc.Hosts,
 		Sealed:   doc.Sealed,
 		Stamp:    stamp,

@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
@@ -51,11 +52,12 @@ func CheckSettingPlace(r state.Reader, owner model.Owner, doc *model.Setting) er
 		return err
 	}
 
-	if keys, err := model.ReferencedKeys(doc.Value); err != nil || len(keys) == 0 {
+	if keys, err := model.ReferencedKeys(doc.Value); err != nil || (len(keys) == 0 && !doc.IsAddition()) {
 		return err
 	}
 
-	return writer.checkMayRefer(&model.SettingRow{Name: doc.Key, Link: doc.Link, Property: doc.Property})
+	row := &model.SettingRow{Name: doc.Key, Link: doc.Link, Property: doc.Property, Add: doc.IsAddition()}
+	return writer.checkMayRefer(row)
 }
 
 // checkValue validates a setting's value against its own schema, and against the parameters with the same key. If
@@ -67,20 +69,38 @@ func (p *settingWriter) checkValue(r state.Reader, doc *model.Setting, skipValue
 		return model.Errorf(model.Invalid, "setting %q: %s", doc.Key, schemaError(err))
 	}
 
+	if doc.IsAddition() {
+		secrecy := lookup.ParameterSchema(r, p.owner, doc.Key).Secrecy.Or(model.ParseSecrecy(doc.Schema))
+		if secrecy.IsWrittenIn(doc.Value) {
+			return model.InvalidAt("value", "setting %q: %s", doc.Key, model.SecretInAddition)
+		}
+	}
+
 	if doc.Kind() == model.SettingProperty || len(doc.Value) == 0 || skipValue {
 		return nil
 	}
 
 	// References get their values on each host, and the application's parameters are checked there.
-	if keys, _ := model.ReferencedKeys(doc.Value); len(keys) > 0 {
+	if keys, _ := model.ReferencedKeys(doc.Value); len(keys) > 0 && !doc.IsAddition() {
 		return nil
 	}
 
-	if err := p.checker.Check(schema, doc.Value); err != nil {
+	if err := p.checkSchema(schema, doc); err != nil {
 		return model.InvalidAt("value", "setting %q: the value does not match its schema: %v", doc.Key, err)
 	}
 
 	return p.checkAgainstParameters(r, doc)
+}
+
+// checkSchema validates a setting's value against a schema. For an addition, it checks the entries as far as they are
+// known. The rules for the whole value, such as its length, are checked on each host.
+func (p *settingWriter) checkSchema(schema *jsonschema.Schema, doc *model.Setting) error {
+	if !doc.IsAddition() {
+		return p.checker.Check(schema, doc.Value)
+	}
+
+	value := model.ReplaceReferences(doc.Value, func(string) json.RawMessage { return json.RawMessage(lookup.Mask) })
+	return p.checker.CheckMasked(schema, value, jsonschema.Mask{Text: model.MaskText, Partial: true})
 }
 
 // checkAgainstParameters validates a setting's value against the parameters with the same key. Several applications,
@@ -104,7 +124,7 @@ func (p *settingWriter) checkAgainstParameters(r state.Reader, doc *model.Settin
 			return nil //nolint:nilerr // a parameter with an invalid schema accepts every value
 		}
 
-		err = p.checker.Check(schema, doc.Value)
+		err = p.checkSchema(schema, doc)
 		switch {
 		case err == nil:
 			return nil
@@ -219,6 +239,10 @@ func checkLinkCycle(r state.Reader, row *model.SettingRow) error {
 		}
 
 		current = resolve.ActiveSetting(r, owners, key)
+		if current != nil && current.Add {
+			return model.Errorf(model.Invalid, "setting %q: its link leads to an addition: use a reference instead", row.Name)
+		}
+
 		if current != nil && len(current.References) > 0 {
 			return model.Errorf(model.Invalid, "setting %q: its link leads to a setting that contains a reference: "+
 				"link to the value itself", row.Name)

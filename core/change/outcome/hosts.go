@@ -291,7 +291,7 @@ func (j *judge) judgeUnapplied(h *host) {
 	for _, role := range lookup.Roles(j.State, membership.Kept) {
 		if !j.isDeployment() || j.owns(h, role.ID) {
 			j.addHost(h, blocked("the role "+role.Name+" no longer matches the facts of ", hostCommand("app uninstall APP")),
-				"its applications stay until you uninstall them")
+				"its "+lookup.KeptParts(j.State, role))
 		}
 	}
 

@@ -128,10 +128,11 @@ func (x *impact) affectedKeys(o model.Owner) []string {
 	for _, key := range x.keys {
 		row := resolve.ActiveSetting(x.r, c, key)
 		isAffected := x.hasTargetValue(row)
-		if row != nil && len(row.References) > 0 {
+		if row != nil && row.IsComposed() {
 			e, _ := c.Get(x.r, key)
 			isAffected = isAffected || slices.ContainsFunc(e.Pieces(), func(part resolve.Effective) bool {
-				return x.hasTargetValue(resolve.ActiveSetting(x.r, c, part.Key))
+				isTarget := model.SettingKey(part.Stored.Owner.ID, part.Stored.Key) == x.target
+				return isTarget || x.hasTargetValue(resolve.ActiveSetting(x.r, c, part.Key))
 			})
 		}
 

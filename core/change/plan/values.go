@@ -15,16 +15,22 @@ import (
 // Values is a manifest in a form that can be compared between hosts. The zero value stands for an application that is
 // not installed. Two secrets are equal only if they come from the same write, so a comparison confirms no guess.
 type Values struct {
-	Version  string           // identifies the version of the application
-	Settings map[string]Value // the settings that the application uses, by key
+	Version string // identifies the version of the application
+	// Settings has the settings that the application uses, by key. Hosts with different roles receive the same addition
+	// within different values, so each addition is an element of its own, and so is their result. See slotOf.
+	Settings map[string]Value
 
 	machine string // the facts and host attributes that it reads, and the overrides of its services
 }
 
-// Value is the effective value of one setting.
+// Value is the effective value of one setting, or one of the parts from which that is combined.
 type Value struct {
-	Source state.RowName // the setting that applies
+	Key    string
+	Source state.RowName // the setting that applies; zero for the result of additions
 	Level  model.Level   // of that setting's owner
+
+	IsAddition bool
+	IsPartial  bool // a higher level has replaced some of its entries
 
 	identity string
 	isOwn    bool // it is set on the host or its installation, or follows a property of a machine
@@ -132,15 +138,47 @@ func (m *manifest) values() Values {
 	}
 
 	for key, setting := range m.Settings {
-		values.Settings[key] = Value{
-			Source:   state.NameOf(&model.SettingRow{Owner: setting.Active.Owner, Name: setting.Active.Key}),
-			Level:    setting.Active.Owner.Level,
-			identity: setting.Content + " " + setting.Value,
-			isOwn:    isOnHost(setting.Active.Owner) || setting.Property != "",
+		value := newValue(key, setting.Active, setting.Content+" "+setting.Value+setting.Problem)
+		value.isOwn = value.isOwn || setting.Property != ""
+		if len(setting.Layers) == 0 {
+			values.Settings[key] = value
+			continue
+		}
+
+		value.Source = state.RowName{}
+		values.Settings[key+"\x00result"] = value
+		for _, layer := range setting.Layers {
+			part := newValue(key, layer.Active, layer.Content+" "+layer.Value)
+			part.IsAddition = layer.IsAddition
+			part.IsPartial = layer.IsPartial
+			values.Settings[slotOf(part)] = part
 		}
 	}
 
 	return values
+}
+
+func newValue(key string, source model.SecretRef, identity string) Value {
+	return Value{
+		Key:      key,
+		Source:   state.NameOf(&model.SettingRow{Owner: source.Owner, Name: source.Key}),
+		Level:    source.Owner.Level,
+		identity: identity,
+		isOwn:    isOnHost(source.Owner),
+	}
+}
+
+// slotOf returns the key in Values.Settings for a part of a combined value. The parts that two hosts have in the same
+// slot are compared with each other.
+func slotOf(part Value) string {
+	switch {
+	case !part.IsAddition: // another host may have it without any additions
+		return part.Key
+	case part.Level == model.LevelRole, part.Level == model.LevelHostgroup:
+		return part.Key + "\x00" + part.Source.Key
+	}
+
+	return part.Key + "\x00" + string(part.Level)
 }
 
 func isOnHost(owner model.Owner) bool {

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // caveat says why the chain's application doesn't get the value that its settings specify, or returns "".
@@ -72,11 +73,40 @@ func ExplainKey(
 		sources := NewMarks(r, owner.OrgID).sourcesOfParts(chain, effective)
 		out.Value = see.shownParts(effective, secrecy, sources).Value
 		out.Way = referencePaths(r, chain, effective, see)
+		if effective.additions != nil {
+			out.Entries = entryOrigins(chain.Stack(r, key), secrecy, see)
+		}
 	default:
 		out.Value = see.shown(effective, secrecy, chain.sourceOf(effective, secrecy)).Value
 	}
 
 	return out, nil
+}
+
+// entryOrigins returns the origin of each entry in a value with additions, or nil if see hides one of its settings.
+func entryOrigins(s Stack, secrecy *model.Secrecy, see See) (origins []model.EntryOrigin) {
+	if slices.ContainsFunc(s.Applied, func(row *model.SettingRow) bool { return !see(row.Owner, false) }) {
+		return nil
+	}
+
+	paths := slicesx.Map(s.Applied, func(row *model.SettingRow) string { return settingPath(s.r, row) })
+	combination, _ := s.Combine() // the key has a value
+	for i, entry := range combination.Entries {
+		origin := model.EntryOrigin{Entry: string(entry.Value), From: paths[entry.Layer]}
+		if entry.HasName {
+			origin.Entry = entry.Name
+		} else if secrecy != nil {
+			origin.Entry = "item " + strconv.Itoa(i+1)
+		}
+
+		origins = append(origins, origin)
+	}
+
+	return origins
+}
+
+func settingPath(r state.Reader, row *model.SettingRow) string {
+	return lookup.OwnerPath(r, row.Owner) + "/settings/" + row.Name
 }
 
 // ApplicationCandidates returns the values of a key that the applications of the host o use instead of the host's own,
@@ -86,14 +116,22 @@ func ApplicationCandidates(r state.Reader, o model.Owner, key string, see See) (
 	for _, installed := range state.List[model.InstallationRow](r, model.InstallationsOf(o.ID)) {
 		chain := ChainOf(r, lookup.OwnerOf(installed))
 		chosen := ActiveSetting(r, chain, key)
-		if chosen != nil && chosen.Owner.ID != installed.ID && chosen.Name == key {
+		applied := chain.Stack(r, key).Applied
+		var shared []string // the paths of the applied settings that the host has too
+		for _, row := range applied {
+			if row.Owner.ID != installed.ID && row.Name == key {
+				shared = append(shared, settingPath(r, row))
+			}
+		}
+
+		if len(shared) > 0 && len(shared) == len(applied) {
 			continue // it uses the host's value
 		}
 
 		// The candidate that applies is a setting for this application alone, or else the default.
 		candidates, secrecy := listCandidates(r, o.OrgID, chain, key, chosen, see)
-		if i := slices.IndexFunc(candidates, func(c model.Candidate) bool { return c.Counts }); i >= 0 {
-			own := candidates[i]
+		isOwn := func(c model.Candidate) bool { return c.Counts && !slices.Contains(shared, c.From) }
+		for _, own := range slicesx.Filter(candidates, isOwn) {
 			own.Counts = false
 			own.Why = "application " + lookup.ApplicationName(r, installed.AppID) + " uses this one"
 			ofApplications = append(ofApplications, own)
@@ -101,16 +139,21 @@ func ApplicationCandidates(r state.Reader, o model.Owner, key string, see See) (
 		}
 	}
 
-	slices.SortFunc(ofApplications, func(a, b model.Candidate) int { return cmp.Compare(a.Why, b.Why) })
+	slices.SortStableFunc(ofApplications, func(a, b model.Candidate) int { return cmp.Compare(a.Why, b.Why) })
 	return ofApplications, isSecret
 }
 
 // referencePaths returns the paths of the visible settings and defaults that the references in a value lead to.
 func referencePaths(r state.Reader, chain Chain, e Effective, see See) []string {
 	paths := []string{}
-	for _, part := range e.composed.parts[1:] {
+	for _, part := range e.composed.parts[len(e.ownParts()):] {
 		steps := []string{part.From}
-		if row := ActiveSetting(r, chain, part.Key); row != nil && !see(row.Owner, false) {
+		row := ActiveSetting(r, chain, part.Key)
+		if row != nil && row.Add { // each of the combined settings is a part
+			row = chain.setting(r, part.Owner.ID, part.Stored.Key)
+		}
+
+		if row != nil && !see(row.Owner, false) {
 			continue
 		} else if row != nil {
 			steps = append([]string{part.From + "/settings/" + row.Name}, linkPath(r, row)...)
@@ -134,11 +177,9 @@ func listCandidates(
 	secrecy := NewMarks(r, orgID).Secrecy(chain, key)
 	candidates := []model.Candidate{}
 	var owners []model.Owner // parallel to candidates
-	var rows []*model.SettingRow
-	chain.eachSetting(r, key, func(row *model.SettingRow) bool {
-		rows = slices.Insert(rows, 0, row)
-		return true
-	})
+	stack := chain.Stack(r, key)
+	rows := slices.Concat(stack.Replaced, stack.Applied, stack.Blocked)
+	slices.Reverse(rows)
 
 	if generated := chain.generatedSetting(r, key); generated != nil {
 		rows = append(rows, generated)
@@ -146,7 +187,7 @@ func listCandidates(
 
 	for _, row := range rows {
 		secrecy = secrecy.Or(model.ParseSecrecy(row.Schema))
-		candidates = append(candidates, candidate(r, chain, row, chosen, see))
+		candidates = append(candidates, candidate(r, stack, row, chosen, see))
 		owners = append(owners, row.Owner)
 	}
 
@@ -194,19 +235,23 @@ func defaultCandidate(r state.Reader, c Chain, key string, overridden bool) (mod
 // candidate describes one setting that competes for a key, for an explanation of the key's value. chosen is
 // the setting that applies. If that is another one, the result says why. The value is omitted if the caller may not see
 // the owner's settings.
-func candidate(r state.Reader, chain Chain, row, chosen *model.SettingRow, see See) model.Candidate {
-	applies := row.Key() == chosen.Key()
+func candidate(r state.Reader, stack Stack, row, chosen *model.SettingRow, see See) model.Candidate {
+	chain := stack.chain
+	applies := row.Key() == chosen.Key() || slices.Contains(stack.Applied, row)
 	doc := model.Candidate{
-		From:     lookup.OwnerPath(r, row.Owner) + "/settings/" + row.Name,
+		From:     settingPath(r, row),
 		Kind:     string(row.Kind()),
 		Value:    row.Value,
 		Link:     row.Link,
 		Property: row.Property,
+		Add:      row.Add,
 		Final:    IsFinal(r, row, chain.Templated),
 		Counts:   applies,
 	}
 
-	if !applies {
+	if slices.Contains(stack.Replaced, row) {
+		doc.Why = overrideReason(r, chain, row, stack.Applied[0])
+	} else if !applies {
 		doc.Why = overrideReason(r, chain, row, chosen)
 	}
 
@@ -273,7 +318,9 @@ func linkPath(r state.Reader, row *model.SettingRow) []string {
 		}
 
 		steps = append(steps, lookup.OwnerPath(r, row.Owner)+"/settings/"+row.Name)
-		if len(row.References) > 0 {
+		if row.Add {
+			steps[len(steps)-1] += ": it is an addition, so the link's default applies"
+		} else if len(row.References) > 0 {
 			steps[len(steps)-1] += ": it contains a reference, so the link's default applies"
 		}
 	}

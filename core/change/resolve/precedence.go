@@ -67,7 +67,8 @@ func (c Chain) setting(r state.Reader, ownerID, key string) *model.SettingRow {
 }
 
 // ActiveSetting returns the setting that applies: the nearest one, unless one farther away is final. Without any, it
-// returns the secret that was generated for the chain's application, or nil.
+// returns the secret that was generated for the chain's application, or nil. If the result is an addition, it has only
+// a part of the value, and Chain.Stack has the others.
 func ActiveSetting(r state.Reader, c Chain, key string) *model.SettingRow {
 	if c.Recorded != nil {
 		return c.Recorded.activeSetting(r, key)
@@ -76,11 +77,15 @@ func ActiveSetting(r state.Reader, c Chain, key string) *model.SettingRow {
 	var found *model.SettingRow
 	c.eachSetting(r, key, func(row *model.SettingRow) bool {
 		found = row
-		return !IsFinal(r, row, c.Templated)
+		return !row.Add && !IsFinal(r, row, c.Templated)
 	})
 
 	if found == nil {
 		return c.generatedSetting(r, key)
+	}
+
+	if found.Add {
+		return c.Stack(r, key).nearest()
 	}
 
 	return found

@@ -49,7 +49,22 @@ type recordedSetting struct {
 	References  []string        `json:"references,omitempty"`
 	Schema      json.RawMessage `json:"schema,omitempty"` // only with References
 	IsRefused   bool            `json:"refused,omitempty"`
+
+	// A value with additions has either Layers and Units, or a Problem. See the type additions.
+	Layers  []recordedLayer `json:"layers,omitempty"`
+	Units   int             `json:"units,omitempty"`
+	Problem string          `json:"problem,omitempty"`
 }
+
+// recordedLayer is one of the settings from which a value with additions is combined.
+type recordedLayer struct {
+	recordedSetting
+
+	IsAddition bool `json:"add,omitempty"`
+	IsPartial  bool `json:"partial,omitempty"` // its value lacks entries that a higher level has replaced
+}
+
+func (s recordedSetting) hasAdditions() bool { return len(s.Layers) > 0 || s.Problem != "" }
 
 // separateValue is a value that is stored outside its manifest.
 type separateValue struct {
@@ -83,24 +98,22 @@ func (in *Inputs) AddSettings(tx *state.Tx, view revision.View, chain Chain, key
 		}
 
 		value, _ := lookUpKey(view, chain, key, nil) // an unknown property has no value, but still hides the default
-		setting := newRecordedSetting(view, chain, row, value)
-		if secrecy != nil || len(value.Value) > maxInlineValue {
-			if err := setting.separateValue(tx); err != nil {
-				return err
-			}
+		setting := newRecordedSetting(view, chain, model.SecretRef{Owner: row.Owner, Key: row.Name}, value)
+		if err := setting.separateValues(tx, secrecy != nil); err != nil {
+			return err
 		}
 
 		in.Settings[key] = setting
 		size += len(value.Value)
-		keys = append(keys, row.References...)
+		keys = append(keys, setting.References...)
 	}
 
 	return nil
 }
 
-func newRecordedSetting(r state.Reader, chain Chain, row *model.SettingRow, e Effective) recordedSetting {
+func newRecordedSetting(r state.Reader, chain Chain, active model.SecretRef, e Effective) recordedSetting {
 	s := recordedSetting{
-		Active:     model.SecretRef{Owner: row.Owner, Key: row.Name},
+		Active:     active,
 		Value:      string(e.Value),
 		Owner:      e.Owner,
 		Stored:     e.Stored,
@@ -108,7 +121,7 @@ func newRecordedSetting(r state.Reader, chain Chain, row *model.SettingRow, e Ef
 		Property:   e.property,
 		Version:    e.Version,
 		Stamp:      e.Stamp,
-		References: row.References,
+		References: e.references(),
 		IsRefused:  e.isRefused,
 	}
 
@@ -116,11 +129,35 @@ func newRecordedSetting(r state.Reader, chain Chain, row *model.SettingRow, e Ef
 		s.StoredMarks = secrecy.Schema()
 	}
 
-	if len(row.References) > 0 {
+	if len(s.References) > 0 {
 		s.Schema = e.Schema
 	}
 
+	if e.additions != nil {
+		s.Units = e.additions.units
+		s.Problem = e.additions.problem
+		for _, l := range e.additions.layers {
+			own := newRecordedSetting(r, chain, l.Stored, l.Effective)
+			s.Layers = append(s.Layers, recordedLayer{recordedSetting: own, IsAddition: l.isAddition, IsPartial: l.isPartial})
+		}
+	}
+
 	return s
+}
+
+// separateValues stores the values of the setting and of its layers outside the manifest, if they are secret or large.
+func (s *recordedSetting) separateValues(tx *state.Tx, isSecret bool) error {
+	for i := range s.Layers {
+		if err := s.Layers[i].separateValues(tx, isSecret); err != nil {
+			return err
+		}
+	}
+
+	if !isSecret && len(s.Value) <= maxInlineValue {
+		return nil
+	}
+
+	return s.separateValue(tx)
 }
 
 // separateValue stores the value outside the manifest.
@@ -154,8 +191,11 @@ func (in *Inputs) Chain(r state.Reader, host *model.HostRow, app *model.Applicat
 // RecordedSecrets returns the secrets in a chain from Inputs.Chain, whether they reach its host or not.
 func (c Chain) RecordedSecrets(r state.Reader) (secrets []model.SecretRef) {
 	for key := range c.Recorded.Marks {
-		if value, ok := lookUpKey(r, c, key, nil); ok && c.secrecyOf(r, &value) != nil {
-			secrets = append(secrets, value.Stored)
+		value, ok := lookUpKey(r, c, key, nil)
+		for _, part := range value.ownParts() {
+			if ok && c.secrecyOf(r, &part) != nil {
+				secrets = append(secrets, part.Stored)
+			}
 		}
 	}
 
@@ -169,19 +209,28 @@ func (in *Inputs) activeSetting(r state.Reader, key string) *model.SettingRow {
 		return nil
 	}
 
-	if s.Content != "" {
-		s.Value = state.MustDecode[separateValue](r, s.Active.Owner.OrgID, s.Content).Value
+	return &model.SettingRow{
+		Owner:      s.Active.Owner,
+		Name:       s.Active.Key,
+		Value:      s.value(r),
+		Add:        s.hasAdditions(),
+		References: s.References,
 	}
-
-	return &model.SettingRow{Owner: s.Active.Owner, Name: s.Active.Key, Value: []byte(s.Value), References: s.References}
 }
 
-// effective returns the recorded result of lookUpKey for a key whose activeSetting is row.
-func (in *Inputs) effective(key string, row *model.SettingRow) Effective {
-	s := in.Settings[key]
+func (s recordedSetting) value(r state.Reader) json.RawMessage {
+	if s.Content != "" {
+		return []byte(state.MustDecode[separateValue](r, s.Active.Owner.OrgID, s.Content).Value)
+	}
+
+	return []byte(s.Value)
+}
+
+// effective returns the recorded result of lookUpKey. value is the result of s.value.
+func (s recordedSetting) effective(r state.Reader, key string, value json.RawMessage) Effective {
 	e := Effective{
 		Key:          key,
-		Value:        row.Value,
+		Value:        value,
 		Owner:        s.Owner,
 		Schema:       s.Schema,
 		Listed:       s.Listed,
@@ -192,8 +241,17 @@ func (in *Inputs) effective(key string, row *model.SettingRow) Effective {
 		storedSchema: s.StoredMarks,
 	}
 
-	if len(s.References) > 0 {
+	if len(s.References) > 0 || s.hasAdditions() {
 		e.composed = &composition{keys: s.References}
+	}
+
+	if s.hasAdditions() {
+		e.additions = &additions{units: s.Units, problem: s.Problem}
+		for _, l := range s.Layers {
+			own := layer{Effective: l.effective(r, key, l.value(r)), isAddition: l.IsAddition, isPartial: l.IsPartial}
+			own.composed = &composition{}
+			e.additions.layers = append(e.additions.layers, own)
+		}
 	}
 
 	return e
@@ -203,6 +261,10 @@ func (in *Inputs) effective(key string, row *model.SettingRow) Effective {
 func (in *Inputs) secrecy(current Marks, key string) *model.Secrecy {
 	secrecy := model.ParseSecrecy(in.Marks[key])
 	s, ok := in.Settings[key]
+	for _, l := range s.Layers {
+		secrecy = secrecy.Or(current.ofRow(&model.SettingRow{Owner: l.Active.Owner, Name: l.Active.Key}))
+	}
+
 	if !ok || s.Stored == s.Active { // SettingSecrecy looks at the active setting itself
 		return secrecy
 	}

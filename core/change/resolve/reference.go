@@ -24,10 +24,10 @@ const (
 var (
 	errNoTarget        = errors.New("which has no value")
 	errTooLarge        = errors.New("its references expand to too much: use fewer or smaller ones")
-	errMachineTemplate = errors.New("platforms and distributions cannot read references: use a link instead")
+	errMachineTemplate = errors.New("platforms and distributions cannot read references or additions: use a link instead")
 )
 
-// composition describes an effective value that contains references.
+// composition describes an effective value that contains references or has additions.
 type composition struct {
 	keys []string // that the value refers to
 
@@ -126,7 +126,15 @@ func (e *Effective) fail(problem error) {
 
 // valueOf returns the value of a setting with its references replaced, and adds its parts.
 func (x *composer) valueOf(e Effective) json.RawMessage {
-	x.units += 1 + len(e.Value)/bytesPerUnit
+	switch {
+	case e.additions == nil:
+		x.units += 1 + len(e.Value)/bytesPerUnit
+	case e.additions.problem != "":
+		x.note(uncombinedError(e.additions.problem))
+	default:
+		x.units += e.additions.units
+	}
+
 	if x.units > maxUnits {
 		x.note(errTooLarge)
 	}
@@ -135,15 +143,21 @@ func (x *composer) valueOf(e Effective) json.RawMessage {
 		return nil
 	}
 
-	part := e
-	if e.composed != nil {
-		part.Value = model.WithoutReferences(e.Value)
+	if e.composed == nil {
+		x.chain.withhold(x.r, &e)
+		x.parts = append(x.parts, e)
+		return e.Value
 	}
 
-	x.chain.withhold(x.r, &part)
-	x.parts = append(x.parts, part)
-	if e.composed == nil {
-		return part.Value
+	var withheld *model.Secrecy
+	for _, part := range e.ownParts() {
+		part.Value = model.WithoutReferences(part.Value)
+		unmasked := part
+		x.chain.withhold(x.r, &part)
+		x.parts = append(x.parts, part)
+		if part.IsWithheld {
+			withheld = withheld.Or(x.chain.secrecyOf(x.r, &unmasked))
+		}
 	}
 
 	x.path = append(x.path, e.Key)
@@ -156,8 +170,8 @@ func (x *composer) valueOf(e Effective) json.RawMessage {
 		return x.follow(key)
 	})
 	x.path = x.path[:len(x.path)-1]
-	if part.IsWithheld {
-		return part.Value
+	if withheld != nil {
+		return withheld.Mask(model.WithoutReferences(e.Value))
 	}
 
 	return AsTyped(x.r, value, e.Schema)
@@ -199,10 +213,10 @@ func (x *composer) note(problem error) {
 func (x *composer) hasEnded() bool { return x.problem != nil && !errors.Is(x.problem, errNoTarget) }
 
 // ReferenceProblem returns why the references in the setting that applies to a key have no value, or nil. isMissing is
-// true if the only reason is a key that the chain lacks.
+// true if the only reason is a key that the chain lacks, or additions that another level may make valid.
 func ReferenceProblem(r state.Reader, chain Chain, key string) (isMissing bool, problem error) {
 	e, _ := chain.Get(r, key)
-	return errors.Is(e.Problem(), errNoTarget), e.Problem()
+	return errors.Is(e.Problem(), errNoTarget) || isUncombined(e.Problem()), e.Problem()
 }
 
 // ReferencedValue is a value that a reference leads to.
@@ -240,16 +254,17 @@ func (l Locator) LocateReferences(row *model.SettingRow) (values []ReferencedVal
 // value, because only that bounds the recursion.
 func (m Marks) withReferences(c Chain, key string) *model.Secrecy {
 	secrecy, row := m.SettingSecrecy(c, key, nil)
-	if row == nil || len(row.References) == 0 {
+	if row == nil || !row.IsComposed() {
 		return secrecy
 	}
 
+	e, _ := lookUpKey(m.r, c, key, nil)
 	known := map[string]*model.Secrecy{}
-	for _, target := range row.References {
+	for _, target := range e.references() {
 		known[target] = m.withReferences(c, target)
 	}
 
-	return secrecy.Or(model.SecrecyOfReferences(row.Value, func(target string) *model.Secrecy { return known[target] }))
+	return secrecy.Or(model.SecrecyOfReferences(e.Value, func(target string) *model.Secrecy { return known[target] }))
 }
 
 // sourcesOfParts returns the origins of a value with references, or nil for any other value. Whoever sees the value

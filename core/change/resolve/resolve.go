@@ -33,7 +33,8 @@ type Effective struct {
 	storedSchema json.RawMessage // the schema of that setting or parameter
 	IsWithheld   bool            // it is a secret that doesn't reach the host, so Value is masked
 
-	composed  *composition // nil unless the value contains references
+	composed  *composition // nil unless the value contains references or has additions
+	additions *additions   // nil unless it has additions
 	isRefused bool         // it is a link without a value, because of ErrLinkLimit
 }
 
@@ -327,10 +328,15 @@ func lookUpKey(r state.Reader, chain Chain, key string, seen []string) (Effectiv
 	}
 
 	if chain.Recorded != nil {
-		return chain.Recorded.effective(key, row), len(row.Value) > 0
+		return chain.Recorded.Settings[key].effective(r, key, row.Value), row.Add || len(row.Value) > 0
 	}
 
 	effective.readSetting(r, chain.HostID, row, seen)
+	if row.Add {
+		effective.readAdditions(chain.Stack(r, key))
+		return effective, true
+	}
+
 	effective.limitHostList(r, chain)
 
 	// An application keeps the earlier value of a property if the new one would remove a resource. That applies only to

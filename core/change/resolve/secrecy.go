@@ -82,7 +82,7 @@ func NewMarks(r state.Reader, orgID string) Marks {
 // every parameter in the organization with that key, and the same for each setting that a link or a reference leads to.
 func (m Marks) Secrecy(c Chain, key string) *model.Secrecy {
 	secrecy, row := m.SettingSecrecy(c, key, nil)
-	if row == nil || len(row.References) == 0 {
+	if row == nil || !row.IsComposed() {
 		return secrecy
 	}
 
@@ -110,10 +110,11 @@ func (m Marks) SettingSecrecy(c Chain, key string, seen []string) (*model.Secrec
 		out = out.Or(m.parameters()[row.BaseKey()])
 	}
 
-	// The host may not have received the revision that marks the setting as secret.
-	out = out.Or(model.ParseSecrecy(row.Schema))
-	if latest, ok := state.Get[model.SettingRow](revision.Latest(m.r), row.Key()); ok {
-		out = out.Or(model.ParseSecrecy(latest.Schema))
+	out = out.Or(m.ofRow(row))
+	if row.Add && c.Recorded == nil {
+		for _, applied := range c.Stack(m.r, key).Applied {
+			out = out.Or(m.ofRow(applied))
+		}
 	}
 
 	if row.Kind() != model.SettingLink || len(seen) >= MaxLinks || slices.Contains(seen, row.Key()) {
@@ -126,6 +127,18 @@ func (m Marks) SettingSecrecy(c Chain, key string, seen []string) (*model.Secrec
 	}
 
 	return out, row
+}
+
+// ofRow returns the parts that a setting's own schema marks as secret.
+func (m Marks) ofRow(row *model.SettingRow) *model.Secrecy {
+	secrecy := lookup.ParseSecrecy(m.r, row.Schema)
+
+	// The host may not have received the revision that marks the setting as secret.
+	if latest, ok := state.Get[model.SettingRow](revision.Latest(m.r), row.Key()); ok {
+		secrecy = secrecy.Or(lookup.ParseSecrecy(m.r, latest.Schema))
+	}
+
+	return secrecy
 }
 
 // Mask returns a setting with everything masked that see hides, and its origins. There is at least one.

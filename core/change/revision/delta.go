@@ -134,6 +134,19 @@ func (b *deltaBuilder) settingKeysInAnyView(ownerIDs ...string) []string {
 	return keysIn(append(Versions(b.after, b.orgID), b.before, b.after), ownerIDs)
 }
 
+// additionKeys returns the keys to which an owner adds in any view.
+func (b *deltaBuilder) additionKeys(ownerID string) (keys []string) {
+	for _, r := range append(Versions(b.after, b.orgID), b.before, b.after) {
+		for _, setting := range lookup.SettingRows(r, ownerID) {
+			if setting.Add {
+				keys = append(keys, setting.Name)
+			}
+		}
+	}
+
+	return keys
+}
+
 func keysIn(states []state.Reader, ownerIDs []string) (keys []string) {
 	for _, r := range states {
 		for _, id := range ownerIDs {
@@ -193,6 +206,11 @@ func (b *deltaBuilder) addRole(old, current, row *model.RoleRow) {
 	if old.ID == current.ID && old.Priority != current.Priority {
 		b.addKeys(lookup.OwnerOf(row), b.settingKeysInAnyView(row.ID)...)
 		b.delta.Roles = true
+	}
+
+	// The name decides the order of the additions of roles with one priority.
+	if old.ID == current.ID && old.Name != current.Name {
+		b.addKeys(lookup.OwnerOf(row), b.additionKeys(row.ID)...)
 	}
 
 	sameHosts := old.Assigned == current.Assigned && old.Selector == current.Selector

@@ -310,7 +310,7 @@ func versionedPart(r state.Reader, row state.Row) any {
 			return []any{row.Hosts, row.Schema} // the members of a host list are live
 		}
 
-		return []any{row.Value, row.Link, row.Property, row.Schema, row.Sealed, row.Generated, row.Stamp}
+		return []any{row.Value, row.Link, row.Property, row.Schema, row.Sealed, row.Generated, row.Stamp, row.Add}
 	}
 
 	return nil

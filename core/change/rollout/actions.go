@@ -324,6 +324,7 @@ func (t *target) set() error {
 	old, exists := state.Get[model.SettingRow](t.tx, model.SettingKey(owner.ID, t.Key))
 	if exists {
 		doc.Schema = old.Schema
+		doc.Add = new(old.Add)
 		t.undo.Action = "set"
 		t.undo.Settings = []model.Setting{lookup.SettingDoc(old)}
 	}

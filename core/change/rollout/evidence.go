@@ -375,11 +375,11 @@ func partNames(failed plan.Values, matches func(isIn func(plan.Values) bool) boo
 
 	for _, key := range slices.Sorted(maps.Keys(failed.Settings)) {
 		if matches(func(other plan.Values) bool { return other.Settings[key].Equal(failed.Settings[key]) }) {
-			names = append(names, "setting "+key)
+			names = append(names, "setting "+failed.Settings[key].Key)
 		}
 	}
 
-	return names
+	return slices.Compact(names)
 }
 
 func (e *evidence) describeApplication(appID string) string {
@@ -420,8 +420,8 @@ func (w *witness) wasSpared(f failure, next prospect, appID string) bool {
 		}
 	}
 
-	for key, value := range next.to[appID].Settings {
-		if f.hasFailedSetting(value) && !w.reads(appID, key) && next.reads(appID, key) {
+	for _, value := range next.to[appID].Settings {
+		if f.hasFailedSetting(value) && !w.reads(appID, value.Key) && next.reads(appID, value.Key) {
 			return true
 		}
 	}

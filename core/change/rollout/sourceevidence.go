@@ -22,7 +22,7 @@ type failedValue struct {
 	revision int
 	hostName string
 	appID    string
-	key      string // of the setting, or "" for the version
+	key      string // in values.Settings, or "" for the version
 	values   plan.Values
 }
 
@@ -56,7 +56,8 @@ func (f failedValue) source() state.RowName {
 // isFollowedBy reports whether a host takes its value from the same row, whatever that row has now.
 func (f failedValue) isFollowedBy(host plan.HostValues) bool {
 	values, isInstalled := host[f.appID]
-	return isInstalled && (f.key == "" || values.Settings[f.key].Source == f.source())
+	setting := values.Settings[f.key]
+	return isInstalled && (f.key == "" || (setting.Source == f.source() && !setting.IsPartial))
 }
 
 // checkVouched returns a Conflict error if the promotion s brings a host of env a value that has failed in the source
@@ -120,7 +121,7 @@ func (s status) sampleOf(r state.Reader, env *model.EnvironmentRow, failed []fai
 		traits := slices.Clone(lookup.Membership(r, id).Roles)
 		for _, setting := range state.List[model.SettingRow](r, model.SettingsOf(id)) {
 			_, key := model.SplitKey(setting.Name)
-			if slices.ContainsFunc(failed, func(f failedValue) bool { return f.key == key }) {
+			if slices.ContainsFunc(failed, func(f failedValue) bool { return f.values.Settings[f.key].Key == key }) {
 				traits = append(traits, setting.Name)
 			}
 		}
@@ -218,6 +219,12 @@ func (f failedValue) wasPassedBy(r state.Reader, row *model.RolloutHostRow) bool
 // mayHaveSpared reports whether a host takes the setting from another row now, which it may have had in its turn.
 func (f failedValue) mayHaveSpared(r state.Reader, row *model.RolloutHostRow) bool {
 	current, isUsed := targetValues(r, row.OrgID, row.HostID)[f.appID].Settings[f.key]
+
+	// A host can lack an addition, or some entries of a value, although it uses the key.
+	if current.IsPartial || (!isUsed && f.values.Settings[f.key].IsAddition) {
+		return true
+	}
+
 	if !isUsed || current.Source == f.source() {
 		return false
 	}

@@ -222,7 +222,8 @@ func trackTriggers(tx *state.Tx) (all []trigger) {
 }
 
 func hasSameValue(a, b *model.SettingRow) bool {
-	return a.Stamp == b.Stamp && bytes.Equal(a.Value, b.Value) && a.Link == b.Link && a.Property == b.Property
+	hasSameSource := a.Link == b.Link && a.Property == b.Property && a.Add == b.Add
+	return hasSameSource && a.Stamp == b.Stamp && bytes.Equal(a.Value, b.Value)
 }
 
 // actionTriggers returns the trigger for a new rollout that sets or deletes a setting, and nil for other rollouts. The

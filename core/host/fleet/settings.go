@@ -190,6 +190,8 @@ func (r *resolver) value(row *model.SettingRow, app model.TemplatedRow) json.Raw
 			return p.Value
 		}
 	case row == nil || !r.isVisible(row):
+	case row.Add:
+		r.q.warn("on some hosts the setting has additions, and counts as not set: select by the role that adds to it")
 	case len(row.References) > 0:
 		r.q.warn("on some hosts the setting contains a reference, and counts as not set: select by the key that it refers to")
 	case row.Kind() != model.SettingLink:

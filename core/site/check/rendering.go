@@ -377,7 +377,7 @@ func (in *installation) judge(f failure) {
 	case f.key != "":
 		level = max(level, in.doubts[f.key])
 		p.message = f.label + ": " + p.message
-		if s := in.active[f.key]; s != nil {
+		if s := in.settingAtFault(f.key, f.err); s != nil {
 			p.at = s.node
 		}
 	case errors.Is(f.err, resourcetype.ErrReadsSecret):

@@ -1,13 +1,13 @@
 package check
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/core/host/inventory"
@@ -112,22 +112,10 @@ func (c *checker) samplesOfHosts() []*sample {
 // complete adds the applications of a sample's roles and host, and reports settings on which its roles disagree.
 func (c *checker) complete(s *sample) *sample {
 	var names []string
-	type rank struct {
-		key      string
-		priority int
-	}
-
-	first := map[rank]*setting{}
-	for _, r := range s.roles {
+	for i, r := range s.roles {
 		names = append(names, r.applications...)
-		for _, own := range r.settings {
-			at := rank{own.Key, r.row.Priority}
-			other := cmp.Or(first[at], own)
-			first[at] = other
-			if other.Hosts != own.Hosts || (other.doubt+own.doubt == certain && !bytes.Equal(other.Value, own.Value)) {
-				c.fail(own.node, "the roles %q and %q share hosts, but give the setting %q different values: "+
-					"set a higher priority on one of them", other.owner.Name, r.Name, own.Key)
-			}
+		for _, other := range s.roles[:i] {
+			c.checkRolesAgree(other, r)
 		}
 	}
 
@@ -142,6 +130,30 @@ func (c *checker) complete(s *sample) *sample {
 	}
 
 	return s
+}
+
+// checkRolesAgree reports each setting about which two roles that share hosts disagree.
+func (c *checker) checkRolesAgree(first, second *role) {
+	if first.row.Priority != second.row.Priority {
+		return
+	}
+
+	for _, own := range second.settings {
+		i := slices.IndexFunc(first.settings, func(other *setting) bool { return other.Key == own.Key })
+		if i < 0 || !own.isComparableTo(first.settings[i]) {
+			continue
+		}
+
+		if conflict := delivery.RoleSettingConflict(c.rows, first.settings[i].written, own.written); conflict != nil {
+			c.fail(own.node, "%s, and they share hosts: %s", conflict.Reason, conflict.Advice)
+		}
+	}
+}
+
+// isComparableTo reports whether the site shows if two settings differ. It doesn't have the values of secrets.
+func (s *setting) isComparableTo(other *setting) bool {
+	isMasked := string(s.row.Value) == lookup.Mask || string(other.row.Value) == lookup.Mask
+	return !isMasked || s.Hosts != other.Hosts
 }
 
 // decider returns a function for selector.CanMatch that decides the terms about the environment, and about the

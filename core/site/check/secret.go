@@ -96,7 +96,7 @@ func findPlainSecret(n *yamldoc.Node, key string, isSecret bool) *yamldoc.Node {
 		return nil
 	case n.Tag == "!setting":
 		return findPlainSecret(n.Get("value"), key, isSecret)
-	case n.Tag != "":
+	case n.Tag != "" && n.Tag != "!add":
 		return nil
 	case n.Kind == "string":
 		text := n.Text()

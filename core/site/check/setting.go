@@ -51,8 +51,15 @@ func (c *checker) checkAsServer() {
 		}
 	}
 
+	failedLines := c.failedLines()
 	for _, s := range c.settings {
-		if s.doubt != certain {
+		// The server checks the entries of an addition without the values of its references.
+		isCheckable := s.doubt == certain
+		if s.IsAddition() {
+			isCheckable = !failedLines[s.node.At()]
+		}
+
+		if !isCheckable {
 			continue
 		}
 
@@ -271,10 +278,11 @@ func (app *application) reads(key string) bool {
 		slices.ContainsFunc(app.templates, func(t *template) bool { return t.uses.Names[key] }))
 }
 
-// replaces reports whether a role sets a key for an application, without referring to another value of that key.
+// replaces reports whether a role sets a key for an application, without extending or referring to another value of that key.
 func (r *role) replaces(application, key string) bool {
 	return slices.ContainsFunc(r.settings, func(s *setting) bool {
 		referenced, _ := model.ReferencedKeys(s.Value)
-		return (s.Key == key || s.Key == model.QualifiedKey(application, key)) && !slices.Contains(referenced, key)
+		isKey := s.Key == key || s.Key == model.QualifiedKey(application, key)
+		return isKey && !s.IsAddition() && !slices.Contains(referenced, key)
 	})
 }

@@ -68,7 +68,8 @@ type setting struct {
 	row   *model.SettingRow // with a stand-in for a value that only the server knows
 	doubt doubt
 
-	unknownKey string // a key that it refers to, and that the site doesn't set
+	written    *model.SettingRow // without a stand-in for its references or its source
+	unknownKey string            // a key that it refers to, and that the site doesn't set
 }
 
 func newChecker(ctx context.Context, tree *sitedir.Site) *checker {
@@ -222,6 +223,8 @@ func (c *checker) addSettings(d sitedir.Declaration, owner model.Owner) []*setti
 			node:    d.Node.Get("settings").Fields[doc.Key],
 			row:     &model.SettingRow{Owner: owner, Name: doc.Key, Value: doc.Value, Schema: doc.Schema},
 		}
+		s.row.Add = doc.IsAddition()
+		s.written = writtenRow(owner, doc)
 		s.useStandIn()
 		c.rows.Add(s.row)
 		c.byKey[s.row.BaseKey()] = append(c.byKey[s.row.BaseKey()], s)
@@ -231,4 +234,22 @@ func (c *checker) addSettings(d sitedir.Declaration, owner model.Owner) []*setti
 
 	c.settings = append(c.settings, added...)
 	return added
+}
+
+// writtenRow returns a setting as the site declares it. A secret has a mask as its value.
+func writtenRow(owner model.Owner, doc model.Setting) *model.SettingRow {
+	row := &model.SettingRow{
+		Owner:    owner,
+		Name:     doc.Key,
+		Value:    doc.Value,
+		Link:     doc.Link,
+		Property: doc.Property,
+		Schema:   doc.Schema,
+		Add:      doc.IsAddition(),
+		Hosts:    doc.Hosts,
+		Sealed:   doc.Sealed,
+	}
+
+	row.References, _ = model.ReferencedKeys(doc.Value) // ReadSite has reported errors
+	return row
 }

@@ -139,7 +139,7 @@ func (e *Export) parameterSchemas() map[string][]string {
 
 // siteDocument converts the object's API document to the form used in a site. It omits the name, computed and empty
 // fields, and the values of secrets. Settings become a map, in which each setting has its shortest form: a plain value,
-// !hosts, !sealed, or else !setting. declared is the result of parameterSchemas.
+// !add, !hosts, !sealed, or else !setting. declared is the result of parameterSchemas.
 func siteDocument(o *site.Object, declared map[string][]string) *ordered.Object {
 	source := o.Doc.Clone()
 	for _, key := range slices.Concat(o.Type.Computed, []string{o.Type.NameField, "settings"}) {
@@ -191,7 +191,9 @@ func siteSetting(doc *ordered.Object, declared []string) (any, bool) {
 	// The API adds a parameter's schema to the settings with its key, and a site need not repeat that. The schema may
 	// also be the setting's own, so keep it if it is all that would make the setting secret without the parameter.
 	schema := model.ToJSON(setting.Get("schema"))
-	keepsSecret := model.ParseSecrecy(schema) != nil && !setting.Has("sealed") && !site.HasOnlyReferences(setting)
+	secrecy := model.ParseSecrecy(schema)
+	isPublicAddition := setting.Has("add") && !secrecy.IsWrittenIn(model.ToJSON(setting.Get("value")))
+	keepsSecret := secrecy != nil && !setting.Has("sealed") && !site.HasOnlyReferences(setting) && !isPublicAddition
 	if slices.Contains(declared, string(schema)) && !keepsSecret {
 		setting.RemoveValueForKey("schema")
 	}
@@ -222,6 +224,8 @@ func siteSetting(doc *ordered.Object, declared []string) (any, bool) {
 	switch keys := setting.Keys(); {
 	case len(keys) == 1 && (keys[0] == "hosts" || keys[0] == "sealed"):
 		return yamldoc.Tagged{Tag: "!" + keys[0], Value: setting.Get(keys[0])}, true
+	case slices.Equal(keys, []string{"value", "add"}):
+		return yamldoc.Tagged{Tag: site.TagAdd, Value: setting.Get("value")}, true
 	case !slices.ContainsFunc(keys, func(k string) bool { return k != "value" }):
 		return setting.Get("value"), true
 	}

@@ -20,7 +20,8 @@ import (
 
 func allTags() []string {
 	return append(yamldoc.SecretTags(),
-		site.TagVault, site.TagText, site.TagSetting, site.TagHosts, site.TagSealed, site.TagRef, site.TagGenerate)
+		site.TagVault, site.TagText, site.TagSetting, site.TagHosts, site.TagSealed, site.TagRef, site.TagGenerate,
+		site.TagAdd)
 }
 
 // shapeOf derives a shape, which describes the values allowed at one place in a site's YAML, from a Go type of the
@@ -110,7 +111,7 @@ func documentShape(t model.Type) *yamldoc.Shape {
 				InnerTags: []string{site.TagRef},
 				Doc: "Any value, or !ref KEY, !generate LENGTH, !hosts SELECTOR, !sealed TEXT, !file PATH, !text PATH, " +
 					"!jsonfile PATH, !vault [PATH, ...], !sops PATH#KEY, !env NAME, or !setting with fields like link and " +
-					"schema. !ref can also stand inside a value.",
+					"schema. !ref can also stand inside a value. !add before a list or a map extends the inherited value.",
 			},
 		})
 	}
@@ -211,6 +212,10 @@ func (r *siteReader) checkTag(n *yamldoc.Node, s *yamldoc.Shape, place string) {
 		r.Add(n, "%s: unknown tag %.40s: %s", place, n.Tag, yamldoc.Choose(n.Tag, known))
 	case !slices.Contains(s.Tags, n.Tag) && n.Tag == site.TagRef:
 		r.Add(n, "%s: only the value of a setting can contain %s: in an application, write ${%.80s}", place, n.Tag, n.Text())
+	case !slices.Contains(s.Tags, n.Tag) && n.Tag == site.TagAdd:
+		r.Add(n, "%s: %s cannot stand here: write it before the whole value of a setting", place, n.Tag)
+	case n.Tag == site.TagAdd:
+		r.checkAddition(n, place)
 	case !slices.Contains(s.Tags, n.Tag) && slices.Contains(s.Tags, site.TagRef):
 		r.Add(n, "%s: %s cannot stand here: make it the whole value of a setting of its own, and write !ref KEY here",
 			place, n.Tag)
@@ -232,6 +237,38 @@ func (r *siteReader) checkTag(n *yamldoc.Node, s *yamldoc.Shape, place string) {
 	case n.Text() == "":
 		r.Add(n, "%s: %s must be followed by a string", place, n.Tag)
 	}
+}
+
+// checkAddition checks the tags within a value that has !add.
+func (r *siteReader) checkAddition(n *yamldoc.Node, place string) {
+	if secret := firstSecret(n); secret != nil {
+		r.Add(secret, "%s: %s", place, model.SecretInAddition)
+		return
+	}
+
+	plain := *n
+	plain.Tag = ""
+	r.Check(&plain, &yamldoc.Shape{InnerTags: []string{site.TagRef}}, place)
+}
+
+// firstSecret returns the first node within n whose tag yields a secret, or nil.
+func firstSecret(n *yamldoc.Node) *yamldoc.Node {
+	if hasSecretTag(n) || slices.Contains([]string{site.TagSealed, site.TagGenerate, site.TagVault}, n.Tag) {
+		return n
+	}
+
+	children := slices.Clone(n.Items)
+	for _, key := range n.Keys {
+		children = append(children, n.Fields[key])
+	}
+
+	for _, child := range children {
+		if secret := firstSecret(child); secret != nil {
+			return secret
+		}
+	}
+
+	return nil
 }
 
 // generatedLength returns the number after !generate, or 0.

@@ -392,6 +392,9 @@ func (r *siteReader) settings(owner *site.Object, all *yamldoc.Node) []any {
 		// The tag's name without its "!" is the name of the API's field.
 		case n.Tag == site.TagHosts || n.Tag == site.TagSealed:
 			doc.SetValueForKey(n.Tag[1:], n.Text())
+		case n.Tag == site.TagAdd:
+			doc.SetValueForKey("value", r.value(n))
+			doc.SetValueForKey("add", true)
 		case n.Tag == site.TagVault:
 			r.addVault(owner, n, doc)
 		case n.Tag == site.TagGenerate:
@@ -408,7 +411,8 @@ func (r *siteReader) settings(owner *site.Object, all *yamldoc.Node) []any {
 		}
 
 		if err := validateSetting(doc); err != nil {
-			r.Add(n, "setting %.80q: %v", key, err)
+			// Most of the server's errors already name the setting.
+			r.Add(n, "setting %.80q: %s", key, strings.TrimPrefix(err.Error(), "setting "+strconv.Quote(key)+": "))
 		}
 
 		r.checkValueSource(n, doc)
