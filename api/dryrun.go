@@ -116,6 +116,7 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 		plan.ID = id
 		plan.Machines = machines
 		plan.SiteWarnings = c.siteWarnings
+		plan.HiddenAdditions = additionWarnings(tx, at)
 		plan.Site = c.selection.Site
 		plan.DeletedSecrets = c.selection.DeletedSecrets
 		plan.LeftAlone = c.selection.LeftAlone

@@ -128,13 +128,15 @@ func checkReferences(c *call, tx *state.Tx, at scope) error {
 	return err
 }
 
-// warnOfHiddenAdditions warns about the additions that a revision hides from the hosts that the caller may see.
-func warnOfHiddenAdditions(c *call, tx *state.Tx, at scope) {
+// additionWarnings describes the additions that a revision hides from the hosts that the caller may see.
+func additionWarnings(tx *state.Tx, at scope) (warnings []string) {
 	for _, warning := range state.Notes[delivery.AdditionWarning](tx) {
 		if at.mayRead(warning.Host) {
-			c.addWarnings([]string{warning.Text})
+			warnings = append(warnings, warning.Text)
 		}
 	}
+
+	return warnings
 }
 
 // settingResponse returns the response to a change of a setting, or err if that is not nil. The stored value may be a

@@ -261,7 +261,7 @@ func writeOnce(c *call, tx *state.Tx, write writeFunc) (reply, error) {
 	// triggerWarnings names the workflows that the change starts. Its argument false means that this is not a dry
 	// run.
 	c.warnings = slices.Concat(c.secretWarnings, changeWarnings(tx, at), c.machineWarnings, triggerWarnings(c, false),
-		c.gates.notes, itemWarnings(tx), quotaWarnings(c, tx))
+		c.gates.notes, itemWarnings(tx), quotaWarnings(c, tx), additionWarnings(tx, at))
 	return response, c.key.store(tx, response, c, at)
 }
 
@@ -354,7 +354,6 @@ func deliverWrite(c *call, tx *state.Tx, at scope, value any) (_ any, err error)
 		return nil, err
 	}
 
-	warnOfHiddenAdditions(c, tx, at)
 	if build, ok := value.(afterDelivery); ok {
 		if value, err = build(); err != nil {
 			return nil, err

@@ -37,7 +37,7 @@ type Candidate struct {
 	Value    json.RawMessage `json:"value,omitempty"`                          // any JSON
 	Link     string          `json:"link,omitempty"`                           // the setting that it refers to
 	Property string          `json:"property,omitempty"`                       // the property that it refers to
-	Add      bool            `json:"add,omitempty"`                            // it extends the value of the levels before it
+	Add      bool            `json:"add,omitempty"`                            // it extends the inherited value
 	Final    bool            `json:"final"`                                    // nearer levels cannot override it
 	Counts   bool            `json:"counts"`                                   // it applies, alone or with additions
 	Why      string          `json:"why,omitempty"`                            // why it does not apply

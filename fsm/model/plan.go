@@ -52,6 +52,8 @@ type Plan struct {
 	LeftAlone []PlanGroup `json:"leftAlone,omitempty"`
 	// Overwrites lists the waived edits that would be overwritten. It covers the same hosts as NewSecrets.
 	Overwrites []PlanOverwrite `json:"overwrites,omitempty"`
+	// HiddenAdditions describes the additions that hosts will no longer receive, because another setting replaces them.
+	HiddenAdditions []string `json:"hiddenAdditions,omitempty"`
 	// SiteWarnings names the changed objects and settings that a site owns. The site's next apply undoes the change.
 	SiteWarnings []string `json:"siteWarnings,omitempty"`
 	// Adoption is the proposal, for a request to adopt drift.

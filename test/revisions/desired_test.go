@@ -34,7 +34,7 @@ func hostList() row { return row{settingRow, "org", "peers"} }
 // desired is the oracle's own representation of a desired state. A row with the value "" does not exist.
 type desired map[row]string
 
-// The random test uses these applications and roles. Only the role web has settings, so roles never conflict.
+// The random test uses these applications and roles. Only the role web has ordinary settings, so roles never conflict.
 func appNames() []string  { return []string{"web", "motd", "lb"} }
 func roleNames() []string { return []string{"web", "base", "edge", "spare"} }
 
@@ -198,6 +198,7 @@ func (d desired) render(m *machine) map[string]string {
 		}
 
 		text, _, _ := strings.Cut(template(app, d[row{appRow, "", app}]), " |")
+		text = strings.Replace(text, "${x}", "${x}"+d.items(m), 1)
 		for _, key := range []string{"v", "w", "x"} {
 			text = strings.ReplaceAll(text, "${"+key+"}", d.setting(m, key))
 		}

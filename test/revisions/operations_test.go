@@ -58,13 +58,19 @@ type generator struct {
 	isStaged  bool // Prod is promoted from Staging
 	returns   bool // Prod returns to earlier times
 	isPlain   bool // see vary
+	hasItems  bool // half of the edits write the setting items
 }
 
 func pick[T any](g *generator, choices ...T) T { return choices[g.IntN(len(choices))] }
 
 // generate returns the sequence for a seed.
-func generate(seed uint64, length int) (sequence []operation) {
-	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), hosts: []string{"p1", "p2", "p3", "s1"}}
+func generate(seed uint64, length int) []operation { return newGenerator(seed).sequence(seed, length) }
+
+func newGenerator(seed uint64) *generator {
+	return &generator{Rand: rand.New(rand.NewPCG(seed, 0)), hosts: []string{"p1", "p2", "p3", "s1"}}
+}
+
+func (g *generator) sequence(seed uint64, length int) (sequence []operation) {
 	var weighted []func() operation
 	for _, kind := range []struct {
 		weight   int
@@ -158,6 +164,10 @@ func (g *generator) row() row {
 	}
 
 	host := pick(g, g.hosts...)
+	if g.hasItems && g.IntN(2) == 0 {
+		return row{settingRow, pick(g, "org", "Prod", "Staging", "web", "base", host), itemsKey}
+	}
+
 	switch n := g.IntN(21); {
 	case n < 9:
 		return row{settingRow, pick(g, "org", "org", "Prod", "Prod", "Staging", "web", host), pick(g, "v", "v", "w")}
@@ -191,6 +201,8 @@ func (g *generator) value(r row) string {
 		return pick(g, tiers()...)
 	case r.kind == installRow:
 		return pick(g, "yes", "yes", "")
+	case r.name == itemsKey:
+		return g.itemsValue(r.owner)
 	case r.name == "x":
 		return g.token(r.name)
 	case g.IntN(6) == 0:
@@ -380,7 +392,7 @@ func (o *oracle) requestFor(r row, value string) request {
 	m := o.machine(r.owner)
 	switch {
 	case r.kind == appRow:
-		return setTemplate(r.name, template(r.name, value))
+		return setTemplate(r.name, templateWithItems(r.name, value))
 	case r.kind == roleRow:
 		selector, apps := parseRole(value)
 		req := updateRole(r.name, selector, apps...)
@@ -398,13 +410,19 @@ func (o *oracle) requestFor(r row, value string) request {
 		return listHosts("label.tier:" + value)
 	}
 
-	owner := map[string]string{"org": org, "Prod": prod, "Staging": staging, "web": rolePath("web")}[r.owner]
+	owner := map[string]string{"org": org, "Prod": prod, "Staging": staging}[r.owner]
 	if m != nil {
 		owner = m.path()
+	} else if owner == "" {
+		owner = rolePath(r.owner)
 	}
 
 	if value == "" {
 		return unset(owner, r.name)
+	}
+
+	if r.name == itemsKey {
+		return setItems(owner, value)
 	}
 
 	if value == referenceToW {

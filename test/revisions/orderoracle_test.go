@@ -30,7 +30,7 @@ func (o *oracle) violatedOrder(format string, args ...any) {
 func (d desired) rolesOf(m *machine) (roles []string) {
 	for _, role := range roleNames() {
 		_, apps := parseRole(d[row{roleRow, "", role}])
-		hasSettings := d[row{settingRow, role, "v"}]+d[row{settingRow, role, "w"}] != ""
+		hasSettings := d[row{settingRow, role, "v"}]+d[row{settingRow, role, "w"}]+d[row{settingRow, role, itemsKey}] != ""
 		if d.hasRole(m, role) && (len(apps) > 0 || hasSettings) {
 			roles = append(roles, role)
 		}
@@ -222,7 +222,7 @@ func (o *oracle) hasStableRoles(m *machine) bool {
 	enrolled := slices.IndexFunc(o.revisions, func(r *revision) bool { return r.rows[row{labelRow, m.name, ""}] != "" })
 	return !slices.ContainsFunc(o.revisions, func(r *revision) bool {
 		changesRoles := slices.ContainsFunc(r.rows.sortedRows(), func(written row) bool {
-			return written.kind != appRow && (written.kind != settingRow || written.owner == "web")
+			return written.kind != appRow && (written.kind != settingRow || slices.Contains(roleNames(), written.owner))
 		})
 		return changesRoles && r.rollout != nil && (r.number > enrolled || !r.isReleased || r.releasedAt >= enrolled)
 	})

@@ -246,7 +246,7 @@ func newOracle(c *cluster, seen map[string]int) *oracle {
 	requests := []request{o.requestFor(hostList(), initial[hostList()])}
 	for _, app := range appNames() {
 		requests = append(requests, createApplication(applicationFor(app, "")))
-		requests = append(requests, setTemplate(app, template(app, initial[row{appRow, "", app}])))
+		requests = append(requests, setTemplate(app, templateWithItems(app, initial[row{appRow, "", app}])))
 	}
 
 	requests = append(requests, request{"POST", org + "/applications/web/files/unit/content", upload(unitTemplate)})

@@ -177,7 +177,9 @@ func (p *membershipPlanner) retainUnmatched(next *model.MembershipRow, old model
 
 // keepsAdditions reports whether a host retains a role for its additions, whose entries a wrong fact must not remove. A
 // user ends that by changing a label of the host, or by uninstalling an application that no matching role assigns.
-func (p *membershipPlanner) keepsAdditions(hostID string, role *model.RoleRow, assigned []string, cause roleCause) bool {
+func (p *membershipPlanner) keepsAdditions(
+	hostID string, role *model.RoleRow, assigned []string, cause roleCause,
+) bool {
 	isUninstalled := func(appID string) bool {
 		_, isInstalled := state.Find[model.InstallationRow](p.r, model.InstallationOf(hostID, appID))
 		return !isInstalled && !slices.Contains(assigned, appID)

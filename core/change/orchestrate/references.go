@@ -336,7 +336,8 @@ func (c *referenceChecker) brokenReference(
 
 	for _, row := range referring {
 		isRow := func(applied *model.SettingRow) bool { return applied.Key() == row.Key() }
-		if slices.ContainsFunc(chain.Stack(c.r, row.BaseKey()).Applied, isRow) && plan.MayRead(c.r, installed, row.BaseKey()) {
+		applies := slices.ContainsFunc(chain.Stack(c.r, row.BaseKey()).Applied, isRow)
+		if applies && plan.MayRead(c.r, installed, row.BaseKey()) {
 			return row
 		}
 	}

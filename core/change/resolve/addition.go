@@ -339,7 +339,8 @@ func (e *Effective) readAdditions(s Stack) {
 
 	// Only the keys that the rows list count in the reach of a change.
 	e.composed.keys = slicesx.Filter(keys, func(key string) bool {
-		return slices.ContainsFunc(s.Applied, func(row *model.SettingRow) bool { return slices.Contains(row.References, key) })
+		listsKey := func(row *model.SettingRow) bool { return slices.Contains(row.References, key) }
+		return slices.ContainsFunc(s.Applied, listsKey)
 	})
 	e.Value = combination.Value
 	e.additions.units = s.units()

@@ -278,7 +278,8 @@ func (app *application) reads(key string) bool {
 		slices.ContainsFunc(app.templates, func(t *template) bool { return t.uses.Names[key] }))
 }
 
-// replaces reports whether a role sets a key for an application, without extending or referring to another value of that key.
+// replaces reports whether a role sets a key for an application, without extending or referring to another value of
+// that key.
 func (r *role) replaces(application, key string) bool {
 	return slices.ContainsFunc(r.settings, func(s *setting) bool {
 		referenced, _ := model.ReferencedKeys(s.Value)

@@ -188,7 +188,7 @@ func (s *session) selectionRequest(action string, complete actionFunc) (client.O
 	// Yes tells the server not to ask for confirmation, which confirmAction handles.
 	req := &model.ActionRequest{HostAction: model.HostAction{Action: action}, Yes: true}
 	op := client.Op{Name: "rollouts.start", Body: req}
-	for _, flag := range []string{"host", "role", "platform", "distribution", "no-handlers", "property"} {
+	for _, flag := range []string{"host", "role", "platform", "distribution", "no-handlers", "property", "add"} {
 		if s.cmd.Flags().Changed(flag) {
 			return op, nil, usagef("--%s cannot be combined with several hosts or --selector: omit it, or run the command "+
 				"once for each host",

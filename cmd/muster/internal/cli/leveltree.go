@@ -103,7 +103,8 @@ func settingTree(s *session, op client.Op) error {
 		return s.out.PrintDocument(model.ToJSON(tree))
 	}
 
-	return printStructs(s, settingRows(tree), append(levelColumns(), output.Columns("LINK", "object.link")...))
+	columns := append(levelColumns(), output.Columns("ADD", "object.add", "LINK", "object.link")...)
+	return printStructs(s, settingRows(tree), columns)
 }
 
 // secretTree prints the secrets of all levels.

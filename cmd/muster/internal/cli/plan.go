@@ -232,9 +232,10 @@ func leftAloneText(p *model.Plan) string {
 	return "\nLeft alone:\n" + b.String()
 }
 
-// writeRepairs lists the first repairs of a plan, and the undone edits that it would bring back.
+// writeRepairs lists the first repairs of a plan, the undone edits that it would bring back, and the additions that it
+// would hide.
 func writeRepairs(b *strings.Builder, p *model.Plan) {
-	for _, text := range p.Returning {
+	for _, text := range slices.Concat(p.Returning, p.HiddenAdditions) {
 		fmt.Fprintf(b, "warning: %s\n", output.OneLine(text))
 	}
 

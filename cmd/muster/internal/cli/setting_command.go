@@ -91,8 +91,8 @@ and keys, use muster secret.`,
 }
 
 func settingColumns() []output.Column {
-	return output.Columns("KEY", "key", "VALUE", "value", "LINK", "link", "PROPERTY", "property", "HOSTS", "hosts",
-		"PROBLEM", "problem")
+	return output.Columns("KEY", "key", "VALUE", "value", "ADD", "add", "LINK", "link", "PROPERTY", "property",
+		"HOSTS", "hosts", "PROBLEM", "problem")
 }
 
 // showSetting prints a setting or a secret of one level.
@@ -172,15 +172,21 @@ Values such as 8080, true, lists and objects are stored as JSON. Anything else i
 including numbers that JSON would print differently, such as 3.10, 007 and 1e3. If the setting's
 schema requires a string, the value is always a string.
 
+With --add, a list or a map extends the value of the less specific levels, so that several roles can
+contribute to it. VALUE replaces what this level has added before. The setting remains an addition
+until you pass --add=false.
+
 If VALUE is -, Muster asks for the value, or reads it from standard input without its final newline.
 For passwords and keys, use muster secret set.`,
 		example: `  muster setting set nginx_connections=2048 --role web
   muster setting set nginx_connections=4096 --role web --canary web1 --check 'curl -fsS localhost'
   muster setting set motd - --env Prod < motd.txt
   muster setting set password --ref db_password --role web --app shop
+  muster setting set firewall_tcp_ports '[8080]' --add --role shop
   muster setting set haproxy_backends --hosts role:web --role balancer`,
 		flags: func(f *pflag.FlagSet) {
 			settingWriteFlags(f)
+			f.Bool("add", false, "extend the inherited list or map instead of replacing it")
 			f.Bool("string", false, "store the value as a string, even if it is valid JSON")
 			f.Bool("json", false,
 				"store the value as JSON, even if it is a number such as 3.10 that templates print differently")
@@ -325,6 +331,10 @@ func setSetting(s *session, op *client.Op) error {
 		}
 	}
 
+	if s.cmd.Flags().Changed("add") {
+		doc.Add = new(s.on("add"))
+	}
+
 	op.Body = settingBody(doc)
 	op.Query.Set("no_delete", "true")
 	return nil
@@ -352,7 +362,12 @@ func sendSetting(s *session, op client.Op) error {
 	before := shownSetting(s, op)
 	err := s.cl.Call(s.ctx, op, nil)
 	if model.CodeOf(err) == model.Invalid && !s.on("string") && !s.on("json") && len(s.valueSources()) == 0 {
-		op.Body = settingBody(model.Setting{Key: s.args[0], Value: model.ToJSON(s.args[1])})
+		doc := model.Setting{Key: s.args[0], Value: model.ToJSON(s.args[1])}
+		if s.cmd.Flags().Changed("add") {
+			doc.Add = new(s.on("add"))
+		}
+
+		op.Body = settingBody(doc)
 		if again := s.cl.Call(s.ctx, op, nil); model.CodeOf(again) != model.Invalid {
 			err = again
 		}
@@ -461,7 +476,7 @@ func warnOverridden(s *session, bulk client.Op) {
 	for _, row := range settingRows(tree) {
 		setting, _ := row.Object.(model.Setting)
 		switch {
-		case setting.Key != s.args[0]:
+		case setting.Key != s.args[0], setting.IsAddition():
 		case row.role != "":
 			levels = append(levels, "role "+row.role)
 		case row.Host != "" && (env == "" || env == row.Environment):
@@ -518,7 +533,13 @@ func shownSetting(s *session, bulk client.Op) string {
 		return "!ref " + reference.Value[model.ReferenceField]
 	}
 
-	return runewidth.Truncate(output.Field(output.Parse(doc), "value"), maxShownValue, "…")
+	value := runewidth.Truncate(output.Field(output.Parse(doc), "value"), maxShownValue, "…")
+	var addition struct{ Add bool }
+	if json.Unmarshal(doc, &addition) == nil && addition.Add {
+		return "!add " + value
+	}
+
+	return value
 }
 
 // explain implements "muster setting explain". It prints a setting's effective value. A table is followed by the
@@ -551,6 +572,10 @@ func explain(s *session, op client.Op) error {
 			candidate.Why = "applies"
 		}
 
+		if candidate.Add {
+			candidate.Kind = "addition"
+		}
+
 		if candidate.Final {
 			candidate.Why += " (final)"
 		}
@@ -559,7 +584,24 @@ func explain(s *session, op client.Op) error {
 	}
 
 	_, _ = fmt.Fprintln(s.out.W)
-	return s.printList(rows, output.Columns("VALUE", "value", "KIND", "kind", "SOURCE", "from", "RESULT", "why"))
+	err = s.printList(rows, output.Columns("VALUE", "value", "KIND", "kind", "SOURCE", "from", "RESULT", "why"))
+	if err != nil || len(doc.Entries) == 0 {
+		return err
+	}
+
+	return printEntryOrigins(s, doc)
+}
+
+// printEntryOrigins prints where each entry of a value with additions comes from.
+func printEntryOrigins(s *session, doc model.Explanation) error {
+	var rows []json.RawMessage
+	for _, entry := range doc.Entries {
+		entry.From = sourceOf(entry.From, doc.Key)
+		rows = append(rows, model.ToJSON(entry))
+	}
+
+	_, _ = fmt.Fprintln(s.out.W)
+	return s.printList(rows, output.Columns("ENTRY", "entry", "SOURCE", "from"))
 }
 
 // sourceOf shortens the path of a setting to its owner within the organization, such as "roles/web".
