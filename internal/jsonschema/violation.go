@@ -11,11 +11,14 @@ import (
 
 // Violation is the error for a value that doesn't match its schema.
 type Violation struct {
+	Path []string // the fields and indexes that lead to the invalid part
+
 	message string
 	causes  *jsonschema.ValidationError
 	value   any // may be secret
 }
 
+// Error says where and why the value is invalid.
 func (v *Violation) Error() string { return v.message }
 
 // MayBeDueTo reports whether made-up parts of the value may have caused the violation. Those parts have the right types

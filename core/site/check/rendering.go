@@ -377,7 +377,7 @@ func (in *installation) judge(f failure) {
 	case f.key != "":
 		level = in.doubtOfValue(f, level)
 		p.message = f.label + ": " + p.message
-		if s := in.active[f.key]; s != nil {
+		if s := in.settingAtFault(f.key, f.err); s != nil {
 			p.at = s.node
 		}
 	case errors.Is(f.err, resourcetype.ErrReadsSecret):
