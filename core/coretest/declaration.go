@@ -156,6 +156,7 @@ func (o *declared) keep(row *model.SettingRow) {
 	o.isDeclared = true
 	o.put("settings", row.Name, map[string]any{
 		"key":       row.Name,
+		"add":       row.Add,
 		"link":      row.Link,
 		"property":  row.Property,
 		"hosts":     row.Hosts,
