@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"strconv"
 
-	"github.com/muster-hq/muster/internal/sshkey"
+	"github.com/muster-hq/muster/fsm/model/sshkey"
 )
 
 // Generator says which secret Muster generates for a parameter: a number of letters and digits, or an SSH key. The zero

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/sshkey"
+	"github.com/muster-hq/muster/fsm/model/sshkey"
 )
 
 // databaseSite returns a site in which the application client fails without a host of the role db.

@@ -244,7 +244,7 @@ func (o *oracle) checkListed(member *machine) {
 	}
 
 	// Docs: "A host that reads the list itself enters it without waiting."
-	if len(apps) > 0 && !slices.Contains(apps, "lb") {
+	if len(apps) > 0 && !slices.Contains(apps, "lb") && state[row{installRow, member.name, "lb"}] == "" {
 		o.violatedOrder("%s is listed before it has installed %v", member.name, apps)
 	}
 }

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"github.com/muster-hq/muster/internal/sshkey"
+	"github.com/muster-hq/muster/fsm/model/sshkey"
 )
 
 func backupApplication() request {

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/sshkey"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/sshkey"
 )
 
 // Retiring is a note that a request retires a host, which therefore leaves its host lists.

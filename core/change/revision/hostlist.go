@@ -84,7 +84,8 @@ func (b *reachBuilder) environmentsRekeying(list *model.SettingRow) []*model.Env
 			}
 		}
 
-		environments = slicesx.Filter(lookup.All[model.EnvironmentRow](b.latest, b.orgID), func(e *model.EnvironmentRow) bool {
+		all := lookup.All[model.EnvironmentRow](b.latest, b.orgID)
+		environments = slicesx.Filter(all, func(e *model.EnvironmentRow) bool {
 			return direct.Environments[e.ID] && TrackOf(b.latest, e.ID) == b.track
 		})
 	}

@@ -15,9 +15,9 @@ import (
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/sshkey"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/jsonschema"
-	"github.com/muster-hq/muster/internal/sshkey"
 	"github.com/muster-hq/muster/internal/typo"
 )
 
