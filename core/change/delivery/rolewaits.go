@@ -148,7 +148,7 @@ func (o *Roster) waitOf(change *model.Change) wait {
 	return wait{reason: o.missingRoleReason(change)}
 }
 
-// missingRoleReason returns which role a change still waits for, or "". Hosts that would wait for each other don't wait.
+// missingRoleReason returns which role a change still waits for, or "". Hosts never wait for each other.
 func (o *Roster) missingRoleReason(change *model.Change) string {
 	host, ok := state.Get[model.HostRow](o.r, change.HostID)
 	if !ok || host.Observed { // an observed host installs nothing
