@@ -35,12 +35,17 @@ func get(t *testing.T, name string) (library.Application, model.Application) {
 	return app, doc
 }
 
-// example returns the settings of the first block of YAML in the guide.
+// example returns the settings of the first block of YAML in the guide. It returns nil if the block has a host list,
+// which only a site can read. The tests of core/site/check validate those examples.
 func example(t *testing.T, app library.Application) map[string]json.RawMessage {
 	t.Helper()
 	block := regexp.MustCompile("(?s)^```yaml\n(.*?)```").FindStringSubmatch(app.Guide())
 	if block == nil {
 		t.Fatal("the README's first example is not YAML")
+	}
+
+	if strings.Contains(block[1], "!hosts") {
+		return nil
 	}
 
 	v, err := yamldoc.Decode([]byte(block[1]))
@@ -88,6 +93,12 @@ func plan(
 	}
 
 	w.App(string(model.ToJSON(doc)))
+	return install(t, w, host, doc)
+}
+
+// install is like plan for an application that the organization already has.
+func install(t *testing.T, w *coretest.World, host string, doc model.Application) (text, failures string) {
+	t.Helper()
 
 	// The examples of the servers request certificates.
 	if len(doc.FollowedBy) > 0 {
@@ -98,7 +109,7 @@ func plan(
 		w.Finish(host)
 	}
 
-	w.Do(w.Install(host, name))
+	w.Do(w.Install(host, doc.Name))
 	open := w.Open(host)
 	if len(open) == 0 {
 		t.Fatal("the host gets no change")
@@ -112,7 +123,7 @@ func plan(
 	for _, file := range doc.Files {
 		isPlanned := file.When == nil || file.Name == "chrony" // its condition holds by default
 		if failures == "" && isPlanned && file.Each == nil {
-			text += w.Rendered(host, name, file.Name)
+			text += w.Rendered(host, doc.Name, file.Name)
 		}
 	}
 

@@ -174,8 +174,8 @@ func TestPagesAreInSync(t *testing.T) {
 		"The [application reference](../applications.md#library-applications) explains how to update them.\n\n" +
 		"A parameter with other hosts' addresses accepts a [host list](../settings.md#host-lists), either as its value " +
 		"or as an item, as in `[192.0.2.1, !ref web_hosts]`.\n\n" +
-		"Several roles can extend a list or a map with `!add`. That drops repeated items, so in a setting with `extra` " +
-		"in its name, write a block of several lines as one item.\n\n" +
+		"Several roles can extend a list or a map with [`!add`](../settings.md#additions). That drops repeated items, " +
+		"so in a setting with `extra` in its name, write a block of several lines as one item.\n\n" +
 		"| application | what it does |\n|---|---|\n"}
 	for _, name := range library.Names() {
 		_, doc := get(t, name)

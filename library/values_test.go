@@ -60,3 +60,21 @@ func TestValueThatWouldInjectOrLockOutNeverReachesAHost(t *testing.T) {
 		}
 	}
 }
+
+func TestResticRefusesSettingsThatWouldLeaveNoUsableBackup(t *testing.T) {
+	const (
+		job     = `{"name": "a", "paths": ["/a"]}`
+		storage = `"restic_password": "the password", "restic_storage": "s3:https://example.org/a", `
+	)
+
+	for settings, want := range map[string]string{
+		`"restic_jobs": [` + job + `]`: "have nowhere to go",
+		`"restic_server": []`:          "where it outlives the host",
+		`"restic_password": "the password", "restic_storage": "sftp:a@b:c"`: "set restic_host_keys",
+		storage + `"restic_server": []`:                                     "not both",
+		storage + `"restic_jobs": [{"name": "a"}]`:                          "either paths or a command",
+		storage + `"restic_jobs": [` + job + `, ` + job + `]`:               "the same name",
+	} {
+		expectPlanned(t, "restic", settings, want)
+	}
+}

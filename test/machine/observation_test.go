@@ -162,6 +162,7 @@ const handMadeFiles = `mkdir -p /etc/haproxy /etc/redis /etc/docker /etc/systemd
 	echo 'port 7000' >/etc/redis/redis.conf
 	echo '{"data-root": "/srv/docker"}' >/etc/docker/daemon.json
 	echo 'ARGS="--collector.systemd"' >/etc/default/prometheus-node-exporter
+	echo 'ARGS="--storage.tsdb.retention.time=1y"' >/etc/default/prometheus
 	printf '[Time]\nNTP=time.example.org\n' >/etc/systemd/timesyncd.conf.d/own.conf
 	echo 'Unattended-Upgrade::Origins-Pattern { "origin=Vendor"; }; Unattended-Upgrade::Mail "ops";' >/etc/apt/apt.conf.d/51own
 	echo 'PermitRootLogin no' >/etc/ssh/sshd_config.d/50-own.conf
@@ -178,7 +179,7 @@ func TestLibraryNamesWhatItWouldBreak(t *testing.T) {
 	r.muster("setting", "set", "base_time_sync", "true", "--host", host)
 	r.muster("setting", "set", "mariadb_users", `[{"name": "shop"}]`, "--host", host)
 	for name := range strings.FieldsSeq(
-		"acme automatic-updates base docker firewall haproxy mariadb nginx node-exporter postgresql redis ssh-hardening") {
+		"acme automatic-updates base docker firewall haproxy mariadb nginx node-exporter postgresql prometheus redis ssh-hardening") {
 		r.createFromLibrary(name)
 		r.muster("app", "install", name, host)
 	}
@@ -194,6 +195,7 @@ func TestLibraryNamesWhatItWouldBreak(t *testing.T) {
 		"the hand-made /etc/redis/redis.conf would be replaced",
 		"daemon.json would be replaced: data-root",
 		"would be lost: --collector.systemd",
+		"would be replaced: /etc/default/prometheus.",
 		"would be lost: time.example.org",
 		"updates from origin=Vendor; mail to ops",
 		"the restriction permitrootlogin no, the login of ann",

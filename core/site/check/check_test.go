@@ -466,6 +466,11 @@ func TestExamplesAndLibraryHaveNoFindings(t *testing.T) {
 		}
 
 		expect(t, checkDirectory(t, dir))
+
+		example, _, _ := strings.Cut(strings.TrimPrefix(app.Guide(), "```yaml"), "```")
+		if strings.Contains(example, "!hosts") {
+			expect(t, check(t, "muster.yaml", "site: s"+example))
+		}
 	}
 }
 
