@@ -16,8 +16,6 @@ parameters:
     value: [0.0.0.0/0, "::/0"]
     schema:
       type: array
-      minItems: 1
-      contains: {minItems: 1} # nothing but empty host lists would close SSH too
       items: &hosts
         anyOf: [&host {type: [string, object], required: [address]}, {type: array, items: *host}]
   - key: firewall_tcp_ports
@@ -95,6 +93,12 @@ services:
     risky: {timeout: 60}
 
 commands:
+  # A condition that fails keeps all steps from the host. A schema would also refuse the [] that roles add to.
+  - name: firewall-has-ssh-sources
+    guard: true
+    each: "${firewall_ssh_sources?flatten?has_content?then([], firewall_ssh_ports)}"
+    when: "<#stop 'firewall_ssh_sources is empty: add an address, or set firewall_ssh_ports to [] to close SSH'>"
+    run: "false"
   - name: firewall-in-use
     guard: true
     when: "${!firewall_take_over && firewall_input_policy != 'accept'}"

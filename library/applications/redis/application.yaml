@@ -15,7 +15,7 @@ parameters:
   - key: redis_bind
     description: addresses to listen on; `*` for all of IPv4. One that begins with `-` may be missing
     value: [127.0.0.1, "-::1"]
-    schema: {type: array, minItems: 1, items: {type: string, pattern: '^-?[0-9a-fA-F:.*]+$'}}
+    schema: {type: array, items: {type: string, pattern: '^-?[0-9a-fA-F:.*]+$'}}
   - key: redis_port
     description: port to listen on; 0 for only the socket `/run/redis/redis-server.sock`, which the group `redis` may use
     value: 6379

@@ -1,6 +1,7 @@
 # Managed by Muster.
 <#-- Redis 6.0 skips any address that is missing, and has no permissions for channels. -->
 <#assign old = redis_system.syntax == 6>
+<#if !redis_bind?has_content><#stop "redis_bind is empty: add an address"></#if>
 bind ${redis_bind?map(address -> old?then(address?remove_beginning('-'), address))?join(' ')}
 port ${redis_port}
 protected-mode yes
