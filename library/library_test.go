@@ -194,7 +194,7 @@ func TestConfigurationThatAReloadCanRefuseIsRisky(t *testing.T) {
 	for _, name := range []string{"haproxy", "nginx"} {
 		_, doc := get(t, name)
 		for _, file := range doc.Files {
-			isConfiguration := !slices.Contains([]string{"page", "interim-certificates", "validate"}, file.Name)
+			isConfiguration := !slices.Contains([]string{"page", "interim-certificates"}, file.Name)
 			if isConfiguration && file.Handled().Risky == nil {
 				t.Errorf("the file %s of %s is not risky", file.Name, name)
 			}

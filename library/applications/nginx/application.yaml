@@ -201,12 +201,6 @@ files:
     notify: []
     verbatim: true
     source: scripts/interim-certificates.sh
-  - name: validate
-    path: /usr/local/lib/muster/nginx-validate
-    place: before-files
-    notify: []
-    verbatim: true
-    source: scripts/validate-config.sh
   - name: certificate
     when: "${nginx_certificate != ''}"
     path: /etc/nginx/certificate.pem
@@ -221,9 +215,14 @@ files:
     path: /etc/nginx/nginx.conf
     notify: run reload
     risky: {timeout: 120}
+    # The script drops nginx's closing remark, because an error's summary is its last line. It also refuses to rename
+    # a site that would then serve a start page instead of its files. The last argument lists the sites with such a
+    # page. Keep the script short, because all arguments together can have only 1,024 bytes.
     validate:
       - sh
-      - /usr/local/lib/muster/nginx-validate
+      - -c
+      - {source: scripts/validate-config.sh}
+      - sh
       - "%s"
       - "${nginx_sites?filter(s -> !(s.root?? || s.proxy?? || s.redirect?? || s.content??))?map(s -> s.name)?join(' ')} "
     source: templates/nginx.conf.ftl
