@@ -41,6 +41,7 @@ func TestComponentsAndTheirFunctions(t *testing.T) {
 		{`merge("x\nb", "a\nb", "y\nb")`, `null`},
 		{`merge({a: 2, b: 1}, {a: 1, b: 1}, {a: 1, b: 3})`, `{"a":2,"b":3}`},
 		{`merge({a: 2}, {a: 1}, {a: 3})`, `null`},
+		{`settingWords(fromForm("k", toForm({add: true, value: [1]}, {}), {}), {}).at(-1).add`, `true`},
 		{`fromForm("k", {...toForm(undefined, {secret: true}, MASK), value: "v"}, {secret: true}).schema.secret`, `true`},
 	} {
 		if got := p.Eval(c[0]); got != c[1] {

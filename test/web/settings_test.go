@@ -78,6 +78,38 @@ func TestHostShowsSetValuesFirstAndTheLevelAboveTheValue(t *testing.T) {
 	p.Screenshots("settings-defaults")
 }
 
+func TestEditedAdditionStaysAnAddition(t *testing.T) {
+	t.Parallel()
+	s := lab.Organization(t, "Additions")
+	s.Do("POST", "{O}/applications/", `{"name": "web", "parameters": [{"name": "ports", "key": "ports", "value": []}]}`)
+	s.Do("POST", "{E}/hosts/", `{"name": "web-01", "applications": ["web"]}`)
+	s.Do("POST", "{O}/settings/", `{"key": "ports", "value": [22]}`)
+	s.Do("POST", "{O}/roles/", `{"name": "blog", "q": "*", "settings": [{"key": "ports", "value": [80], "add": true}]}`)
+	s.Do("POST", "{O}/roles/", `{"name": "shop", "q": "*", "settings": [{"key": "ports", "value": [81, 82], "add": true}]}`)
+	const explanation = "{E}/hosts/web-01/settings/ports/explain"
+
+	p := s.Open(shopHost + "/settings")
+	p.See("adds 1 item", "adds 2 items")
+	for _, port := range []string{"90", "91"} { // the first one creates the setting
+		p.Click("ports")
+		p.See("From role blog: 80", "From role shop: 81, 82")
+		p.Fill("Value", "["+port+"]")
+		p.See("Plan:")
+		p.Click("Save and apply")
+		s.WaitFor(explanation, "[22,80,81,82,"+port+"]")
+		p.Gone("Set at level")
+	}
+
+	p.Click("ports")
+	p.See("Replaces the addition of 1 item")
+	p.Axe()
+	p.Screenshots("settings-additions")
+	p.Fill("Source", "Value")
+	p.See("so it doesn't receive the items of role shop")
+	p.Click("Save and apply")
+	s.WaitFor(explanation, `"key":"ports","value":[91]`)
+}
+
 func TestSaveOnlyLeavesHostsNotApplied(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, "Saved")

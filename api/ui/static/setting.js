@@ -1,12 +1,20 @@
 // Translates between a setting and the value of its form.
 import { isTemplate } from "./application.js";
 import { formOf, hasSecrets, isSecret, MASK, textField, toText, typeOf } from "./schema.js";
+import { OFF } from "./text.js";
 
 const FORMATS = {
   Text: { type: "string" },
   "Long text": { type: "string", multiline: true },
   Number: { type: "number" },
   JSON: {},
+};
+
+// The parameter's schema describes the combined value, so it doesn't apply to this field.
+const ADDITION = {
+  pretty: "Value",
+  code: true,
+  description: "A list or a map in JSON. It extends the value of the less specific levels.",
 };
 
 const LENGTH = {
@@ -35,11 +43,13 @@ export function toForm(setting, schema, inherited) {
     value: value?.$setting ? undefined : value,
     reference: value?.$setting,
     source:
+      (setting?.add && "Addition") ||
       (value?.$setting && "Reference") ||
       (setting?.link && "Link") ||
       (setting?.property && "Property") ||
       (setting?.hosts && "List of hosts") ||
       "Value",
+    wasAddition: setting?.add,
     hosts: setting?.hosts,
     link: setting?.link,
     property: setting?.property,
@@ -68,8 +78,8 @@ export function formSchema(form, schema, keys) {
   const required = (pretty, description) => textField(pretty, { required: true, code: true, description });
   const option = (pretty, more) => ({ pretty, advanced: true, ...more });
   const source = option("Source", {
-    enum: ["Value", "Generated secret", "Reference", "List of hosts", "Link", "Property"],
-    advanced: !withKey,
+    enum: ["Value", "Addition", "Generated secret", "Reference", "List of hosts", "Link", "Property"],
+    advanced: !withKey && !form.wasAddition,
   });
   const hasValue = ["Value", "Link"].includes(form.source);
   return formOf({
@@ -88,6 +98,7 @@ export function formSchema(form, schema, keys) {
       link: required("Link", "The path of another setting: organizations/NAME/settings/KEY."),
     }),
     ...(form.source === "Property" && { property: required("Property", "A property of the machine, like ip.eth0.") }),
+    ...(form.source === "Addition" && { value: ADDITION }),
     ...(hasValue && {
       value: { ...value, pretty: form.source === "Link" ? "Value if the link's target is missing" : "Value" },
     }),
@@ -109,12 +120,13 @@ export function fromForm(key, form, schema, existing) {
   const generates = form.source === "Generated secret";
   const secret = isSupplied(form) ? generates : form.secret;
   const marksChanged = secret !== isSecret(existing?.schema) || form.final !== (existing?.schema?.final === true);
-  const partlySecret = !existing && hasSecrets(schema) && !isSecret(schema);
+  const partlySecret = !existing && form.source !== "Addition" && hasSecrets(schema) && !isSecret(schema);
   const marks = { secret, password: undefined, final: form.final };
   const value = form.source === "Reference" ? { $setting: form.reference } : form.value;
   return {
     key,
     value: isSupplied(form) ? undefined : form.source === "Property" ? null : value,
+    add: form.source === "Addition" || (existing?.add ? false : undefined),
     generate: generates ? (form.length ?? LENGTH.default) : undefined,
     hosts: form.source === "List of hosts" ? form.hosts : existing?.hosts && "",
     link: form.source === "Link" ? form.link : "",
@@ -125,6 +137,14 @@ export function fromForm(key, form, schema, existing) {
 
 /** Returns the words of the command that writes a setting. A secret is never an argument. */
 export function settingWords(setting, schema) {
+  if (setting.add === undefined) return valueWords(setting, schema);
+  // An addition contains no secret, whatever its parameter says.
+  const words = valueWords(setting, setting.add ? {} : schema);
+  if (words[0] === "secret") return ["setting", "set", setting.key, { f: "setting.yaml" }];
+  return [...words, { add: setting.add || OFF }];
+}
+
+function valueWords(setting, schema) {
   const { key = "KEY", value, generate, hosts } = setting;
   if (generate && !setting.schema?.final)
     return ["secret", "set", key, { generate: true, length: generate !== LENGTH.default && generate }];

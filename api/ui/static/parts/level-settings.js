@@ -13,6 +13,7 @@ import { siteColumn } from "./site.js";
 
 /** Returns what a setting or a candidate holds, for a table cell. */
 export const settingText = (setting) =>
+  (setting.add && `adds ${brief(setting.value)}`) ||
   setting.link ||
   setting.property ||
   (setting.hosts ? `${count(setting.value?.length ?? 0, "host")}: ${setting.hosts}` : brief(setting.value));

@@ -223,6 +223,7 @@ export function Plan({ plan }) {
         html`<p class="differs anywhere">This overwrites what Muster did not create: ${[...foreign].join(", ")}</p>`
       }
       ${plan.siteWarnings?.map((warning) => html`<p class="differs">${sentence(warning)}.</p>`)}
+      ${plan.hiddenAdditions?.map((warning) => html`<p class="differs">${sentence(warning)}.</p>`)}
       ${plan.returning?.map((warning) => html`<p class="differs">${sentence(warning)}.</p>`)}
       ${plan.repairs
         ?.slice(0, listedRepairs)

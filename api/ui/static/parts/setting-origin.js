@@ -58,7 +58,7 @@ export function Origin({ level, setting, verb }) {
   const mayShare = hasSecrets(setting.schema) && may("secrets", org, env, host) && !setting.link;
   return html`
     <p class="origin">
-      ${verb} ${setting.link || setting.property || brief(setting.value)}, set on${" "}
+      ${verb} ${setting.add && "the addition of "}${setting.link || setting.property || brief(setting.value)}, set on${" "}
       <a href=${withQuery(level.url, { key: setting.key })}>${levelText(level)}</a>
       <${Author} level=${level} name=${setting.key} />. ${
         mayReveal && html`<button type="button" class="link" onClick=${reveal}>Reveal</button>`

@@ -6,7 +6,7 @@ import { useData } from "../live.js";
 import { orgURL, param, urlWith } from "../router.js";
 import { brief } from "../schema.js";
 import { may } from "../session.js";
-import { count } from "../text.js";
+import { count, sentence } from "../text.js";
 import { useDocument } from "../parts/edit-form.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Marks, SettingButtons, settingText } from "../parts/level-settings.js";
@@ -68,29 +68,35 @@ function Row({ section, columns, explanation, selected }) {
   const { key, candidates } = explanation;
   const effective = winner(explanation);
   const select = (level) => urlWith({ ...closed, of: section.id, key, level: level && `${level.kind}:${level.name}` });
-  const cell = ([kind, label]) => {
-    const candidate = [effective, ...candidates].find((other) => other && levelOf(other).kind === kind);
-    if (!candidate) return html`<td></td>`;
+  const isFinal = (candidate) => candidate.counts && candidate.final && candidate.kind !== "default";
+  const value = (candidate) => {
     const level = levelOf(candidate);
     const text = candidate.hidden
       ? "hidden"
-      : (candidate.counts && brief(explanation.value)) || settingText(candidate) || "null";
-    const final = candidate.counts && candidate.final && kind !== "default";
-    const role = candidate.counts ? `effective${final ? " and final" : ""}` : "overridden";
+      : (candidate.counts && !effective.add && brief(explanation.value)) || settingText(candidate) || "null";
+    const role = candidate.counts ? `effective${isFinal(candidate) ? " and final" : ""}` : "overridden";
+    const needsName = level.kind === "role" && section.roles.length > 1;
     return html`
-      <td class=${final ? "final" : ""} data-level=${label}>
-        <a
-          class=${candidate.counts ? "effective" : "overridden"}
-          href=${select(level)}
-          tabindex="-1"
-          title="${text} (${level.name})"
-          aria-label="${text}, ${role}"
-        >
-          ${text}
-        </a>
-        ${kind === "role" && section.roles.length > 1 && html`<span class="level-name truncate">${level.name}</span>`}
-      </td>
+      <a
+        class=${candidate.counts ? "effective" : "overridden"}
+        href=${select(level)}
+        tabindex="-1"
+        title="${text} (${level.name})"
+        aria-label="${text}, ${role}"
+      >
+        ${text}
+      </a>
+      ${needsName && html`<span class="level-name truncate">${level.name}</span>`}
     `;
+  };
+  const cell = ([kind, label]) => {
+    const all = candidates.filter((candidate) => levelOf(candidate).kind === kind);
+    if (all.length === 0) return html`<td></td>`;
+    // With additions, the values of several roles apply.
+    const applied = all.filter((candidate) => candidate.counts).reverse();
+    const line = (candidate) => html`<div>${value(candidate)}</div>`;
+    const content = applied.length > 1 ? applied.map(line) : value(applied[0] ?? all[0]);
+    return html`<td class=${all.some(isFinal) ? "final" : ""} data-level=${label}>${content}</td>`;
   };
   return html`
     <tr data-row tabindex="-1" class=${selected ? "selected" : ""}>
@@ -153,6 +159,17 @@ function Section({ org, section, first, selected, shows, onKeys }) {
   `;
 }
 
+/** Says which level has contributed which entries of a value with additions. */
+function EntryOrigins({ explanation: { candidates, entries } }) {
+  return [...candidates].reverse().map((candidate) => {
+    const names = entries.filter(({ from }) => from === candidate.from).map(({ entry }) => entry);
+    return (
+      names.length > 0 &&
+      html`<p class="origin anywhere">From ${levelText(levelOf(candidate))}: ${names.join(", ")}</p>`
+    );
+  });
+}
+
 function Form({ org, env, host, section, name }) {
   const explanations = useExplanations(section);
   const ofMachine = section.noun && section.noun !== "Application";
@@ -180,7 +197,7 @@ function Form({ org, env, host, section, name }) {
   const preferred =
     (overridesHost && levels.find(({ path }) => path === origin.path)) || levels.find(({ kind }) => kind === "host");
   const edited = chosenLevel(levels, preferred);
-  const isInherited = origin && origin.kind !== "default" && origin.path !== edited.path;
+  const isInherited = origin && origin.kind !== "default" && origin.path !== edited.path && !winner(effective).add;
   const children = html`
     ${
       origin?.kind === "default" &&
@@ -198,6 +215,8 @@ function Form({ org, env, host, section, name }) {
         </p>
       `
     }
+    ${effective?.entries && html`<${EntryOrigins} explanation=${effective} />`}
+    ${effective?.problem && html`<p class="origin">${sentence(effective.problem)}.</p>`}
     ${effective?.way.length > 0 && html`<p class="origin">Links to ${effective.way.join(", then to ")}.</p>`}
   `;
   return html`<${Screen} file="setting-form" props=${{ name, levels, preferred, parameters, effective, children }} />`;

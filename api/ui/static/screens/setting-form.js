@@ -37,7 +37,10 @@ export default function SettingForm({ name, levels, preferred, parameters, effec
   };
   const schemaOf = (form) =>
     formSchema(form, schemaFor(name || form.key), !name && [...new Set(parameters.map(({ key }) => key))]);
-  const current = name && !list.data ? undefined : toForm(existing, schemaFor(name), effective?.value);
+  // A copy of a combined value would hide every later change of its parts, so a new setting starts as another addition.
+  const isCombined = effective?.candidates?.some((candidate) => candidate.add && candidate.counts);
+  const initial = existing ?? (isCombined ? { add: true } : undefined);
+  const current = name && !list.data ? undefined : toForm(initial, schemaFor(name), effective?.value);
   const edit = useEdit(settingPath(levels.at(-1), name), current, { schemaOf, place: list.loading ? "" : level.path });
   const card = useRef(null);
   useLayoutEffect(
@@ -50,7 +53,9 @@ export default function SettingForm({ name, levels, preferred, parameters, effec
   const key = name || form.key;
   const schema = schemaFor(key);
   const body = fromForm(key, form, schema, existing);
-  const filled = validate(schemaOf(form), form).length === 0 && (form.value !== undefined || form.source !== "Value");
+  const filled =
+    validate(schemaOf(form), form).length === 0 &&
+    (form.value !== undefined || !["Value", "Addition"].includes(form.source));
   const ready = filled && !edit.conflict && !list.loading && (!existing || (edit.dirty && version.etag));
   const request = {
     method: existing ? "PUT" : "POST",

@@ -17,6 +17,7 @@ export default function SettingsYAML({ level, onClose }) {
   const source = useDocument(path, onSettings);
   const settings = source.data?.items ?? [];
   const indirect = settings.filter((setting) => setting.link || setting.property || setting.hosts);
+  const additions = settings.filter(({ add }) => add).map(({ key }) => key);
   const values = Object.fromEntries(
     settings.filter((setting) => !indirect.includes(setting)).map(({ key, value }) => [key, value ?? null]),
   );
@@ -50,6 +51,10 @@ export default function SettingsYAML({ level, onClose }) {
             deletes && "Removing a line deletes its setting."
           } Links, lists of hosts and masked secrets stay.
         </p>
+        ${
+          additions.length > 0 &&
+          html`<p class="muted">These settings add to the inherited value: ${additions.join(", ")}.</p>`
+        }
         <div class="entry tall">
           ${
             source.data &&

@@ -74,8 +74,9 @@ function Overrides({ org, level, name, roles, groups }) {
     rows.length > maxOverrides
       ? `the first ${maxOverrides} of ${count(rows.length, "place")}`
       : count(rows.length, "place");
+  const effect = rows.some((row) => row.setting.add) ? "extended or overridden" : "overridden";
   return html`
-    <${Card} title="Where ${name} is overridden" note=${rows.length > 0 && note}>
+    <${Card} title="Where ${name} is ${effect}" note=${rows.length > 0 && note}>
       ${rows.length === 0 && html`<p class="padded muted">No more specific level sets it.</p>`}
       ${
         rows.length > 0 &&
