@@ -29,7 +29,7 @@ func splitItem(item string) (name, text string) {
 
 // items returns the result of itemsTemplate on a host.
 func (d desired) items(m *machine) (rendered string) {
-	// Of the two roles, only web can have an ordinary setting. That comes before the additions of both.
+	// Only the role web can have an ordinary setting, which comes before the additions of both roles.
 	owners := []string{"org", m.env, "base", "web", m.name}
 	if !strings.HasPrefix(d[row{settingRow, "web", itemsKey}], "+") {
 		owners = []string{"org", m.env, "web", "base", m.name}

@@ -172,9 +172,11 @@ func TestAdditionsThatCannotBeCombinedAreRefused(t *testing.T) {
 
 func TestAdditionsOfAHostShareALimit(t *testing.T) {
 	s := newShop(t)
-	large := []string{strings.Repeat("x", 700<<10)}
-	s.start(addValue(staging, "big", large))
-	s.start(addValue(s.s1.path(), "big", large))
+	owners := []string{org, staging, rolePath("base"), rolePath("web"), s.s1.path(), installation(s.s1, "motd")}
+	for _, owner := range owners {
+		s.start(addValue(owner, "big", []string{strings.Repeat("x", 220<<10)}))
+	}
+
 	s.expectConflict(setTemplate("motd", "${(big![])?size}"), "too large together")
 }
 

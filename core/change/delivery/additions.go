@@ -23,7 +23,7 @@ type AdditionWarning struct {
 const maxAdditionWarnings = 10
 
 // checkAdditions returns a Conflict error if a revision gives a host additions that can't be combined, and leaves an
-// AdditionWarning for those that it hides. What a host had before is not the revision's doing. joins says whether the
+// AdditionWarning for those that it hides. It ignores the problems that a host already had. joins says whether the
 // revision overlaps unreleased ones.
 //
 // It reads untracked, and doesn't try every order in which open rollouts can reach a host. A conflict that it misses

@@ -13,8 +13,12 @@ import (
 )
 
 // checkStack reports the additions to a key that are hidden or can't be combined, and returns the doubt about its
-// value. The stack must have a setting.
+// value.
 func (in *installation) checkStack(stack resolve.Stack) (level doubt) {
+	if len(stack.Applied) == 0 { // a generated secret is not part of the stack
+		return certain
+	}
+
 	for _, hidden := range stack.HiddenAdditions() {
 		by := in.byRow[hidden.By]
 		host := "a host with both"

@@ -52,7 +52,7 @@ func (in *installation) resolve() {
 		switch {
 		case row != nil:
 			in.active[key] = in.byRow[row]
-			in.doubts[key] = in.checkStack(chain.Stack(in.rows, key))
+			in.doubts[key] = max(in.byRow[row].doubt, in.checkStack(chain.Stack(in.rows, key)))
 		case param != nil && param.Generate > 0:
 			in.set(key, model.SampleSecret(param.Generate), unknownValue)
 		case param == nil || len(param.Value) == 0 || string(param.Value) == "null":

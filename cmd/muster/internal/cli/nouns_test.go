@@ -101,7 +101,7 @@ func TestNounsFromTheCommandLine(t *testing.T) {
 		{"setting set domain -f " + sh.file("domain.json", `{"value": "example.org"}`), ""},
 		{"setting set port 8080 --detach", ""},
 		{"setting set text 8080 --string --env Dev --detach", ""},
-		{"setting list", "KEY     VALUE        LINK  PROPERTY  HOSTS  PROBLEM\ndomain  example.org\nport    8080\n"},
+		{"setting list", "KEY     VALUE        ADD  LINK  PROPERTY  HOSTS  PROBLEM\ndomain  example.org\nport    8080\n"},
 		{"setting show text --env Dev -o json", "{\n"},
 		{"group list -o name", ""},
 		{"user create anna --new-password-file " + sh.file("anna", "anna's password") + " -o name", "anna\n"},
