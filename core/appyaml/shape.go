@@ -185,6 +185,10 @@ func shapeOf(t reflect.Type) *yamldoc.Shape {
 		s.Kind = "integer"
 	}
 
+	if t == reflect.TypeFor[model.Generator]() {
+		s.Or = &yamldoc.Shape{Kind: "string", Enum: []string{"ssh"}}
+	}
+
 	if t == reflect.TypeFor[model.Risky]() {
 		s.Or = &yamldoc.Shape{Kind: "boolean"}
 	}
@@ -226,6 +230,7 @@ func topLevelSynonyms() map[string]string {
 		"ini":          "ini_file ini_setting",
 		"links":        "symlink symlinks",
 		"archives":     "unarchive",
+		"virtualenvs":  "pip venv venvs",
 		"permissions":  "chmod chown modes perms",
 		"commands":     "exec shell script scripts cmd run",
 		"containers":   "container docker_container podman_container quadlets",

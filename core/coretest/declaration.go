@@ -155,8 +155,13 @@ func (o *declared) child(typeName, name string) *declared {
 func (o *declared) keep(row *model.SettingRow) {
 	o.isDeclared = true
 	o.put("settings", row.Name, map[string]any{
-		"key": row.Name, "add": row.Add,
-		"link": row.Link, "property": row.Property, "hosts": row.Hosts, "sealed": row.Sealed,
+		"key":       row.Name,
+		"add":       row.Add,
+		"link":      row.Link,
+		"property":  row.Property,
+		"hosts":     row.Hosts,
+		"publicKey": row.PublicKey,
+		"sealed":    row.Sealed,
 	})
 }
 

@@ -98,6 +98,7 @@ func SettingDoc(s *model.SettingRow) model.Setting {
 		Schema:    s.Schema,
 		Add:       add,
 		Hosts:     s.Hosts,
+		PublicKey: s.PublicKey,
 		Sealed:    s.Sealed,
 		Generated: s.Generated || s.AppID != "",
 		Problem:   s.Problem,

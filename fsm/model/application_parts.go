@@ -182,6 +182,10 @@ type Handler struct {
 	// When is a condition. The handler is declared only if it is true.
 	When json.RawMessage `json:"when,omitempty"`
 
+	// isForRemovedItems marks a handler that Expand has added. It has no triggers, but keeps the actions available that
+	// the removal of an instance may notify.
+	isForRemovedItems bool
+
 	preserved
 }
 
@@ -201,8 +205,8 @@ type Parameter struct {
 	// secrets.
 	Schema json.RawMessage `json:"schema"`
 	// Generate is the length of a random secret of letters and digits, which Muster generates for each host that has no
-	// setting.
-	Generate int `json:"generate"`
+	// setting. With `ssh`, the secret is an Ed25519 private key.
+	Generate Generator `json:"generate"`
 
 	preserved
 }

@@ -95,6 +95,9 @@ type RolloutRow struct {
 
 	// After has the IDs of the rollouts that it lets finish first, unless they are blocked.
 	After []string `json:"after,omitempty"`
+	// BlockedBy is the key of a paused or stopped rollout that holds back the hosts which have to go next, or is empty.
+	// Only the status of hosts depends on it.
+	BlockedBy string `json:"blockedBy,omitempty"`
 	// Continues is set while it is stopped and retries its failed hosts. It continues if they succeed.
 	Continues bool `json:"continues,omitempty"`
 
@@ -248,8 +251,8 @@ type RolloutHostRow struct {
 
 	// Order is set if the rollout is ordered and the host has roles or leaves host lists.
 	Order *HostOrder `json:"order,omitempty"`
-	// Leaving is set while the host is kept out of the lists in Order.Leaves, until its turn starts. A host that is being
-	// retired is kept out of all lists, until its turn ends.
+	// Leaving is set while the host is kept out of the lists in Order.Leaves, and in the lists in Order.Enters, until its
+	// turn starts. A host that is being retired is kept out of all lists, until its turn ends.
 	Leaving bool `json:"leaving,omitempty"`
 	// Retirement is the stage that a host's retirement has reached. It is empty once the host is deleted.
 	Retirement RetirementStage `json:"retirement,omitempty"`

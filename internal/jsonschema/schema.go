@@ -331,18 +331,8 @@ func (s *Schema) check(c *Checker, value json.RawMessage, mask Mask) error {
 		return errors.New("it is not one of the allowed values")
 	}
 
-	return &Violation{Path: violation.InstanceLocation, message: explain(violation)}
+	return &Violation{Path: violation.InstanceLocation, message: explain(violation), causes: invalid, value: v}
 }
-
-// Violation is the error for a value that doesn't match its schema.
-type Violation struct {
-	Path []string // the fields and indexes that lead to the invalid part
-
-	message string
-}
-
-// Error says where and why the value is invalid.
-func (v *Violation) Error() string { return v.message }
 
 // convert returns the number or boolean that a string spells, or a number or boolean as a string. It returns nil if
 // there is no such value, or if the schema does not ask for its type.

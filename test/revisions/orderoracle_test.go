@@ -237,13 +237,14 @@ func (o *oracle) checkListed(member *machine) {
 	state := o.latest()
 	var apps []string
 	for _, role := range state.rolesOf(member) {
-		if selector, assigned := parseRole(state[row{roleRow, "", role}]); strings.HasPrefix(selector, "label.") {
+		selector, assigned := parseRole(state[row{roleRow, "", role}])
+		if strings.HasPrefix(selector, "label.") || slices.Contains(assigned, "lb") {
 			apps = append(apps, assigned...)
 		}
 	}
 
 	// Docs: "A host that reads the list itself enters it without waiting."
-	if len(apps) > 0 && !slices.Contains(apps, "lb") {
+	if len(apps) > 0 && !slices.Contains(apps, "lb") && state[row{installRow, member.name, "lb"}] == "" {
 		o.violatedOrder("%s is listed before it has installed %v", member.name, apps)
 	}
 }

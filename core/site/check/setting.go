@@ -15,20 +15,33 @@ import (
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/sshkey"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/jsonschema"
 	"github.com/muster-hq/muster/internal/typo"
 )
+
+// sampleMembers makes up the members of a host list.
+func (s *setting) sampleMembers() []model.ListedHost {
+	members := []model.ListedHost{
+		{Name: sampleName, Environment: sampleName, Address: "192.0.2.10"},
+		{Name: sampleName + "2", Environment: sampleName, Address: "192.0.2.11"},
+	}
+	if s.PublicKey != "" {
+		for i := range members {
+			members[i].PublicKey = sshkey.Placeholder(members[i].Name)
+		}
+	}
+
+	return members
+}
 
 // useStandIn makes up the setting's value if only the server knows it.
 func (s *setting) useStandIn() {
 	switch tag := cmp.Or(s.node.Get("value"), s.node).Tag; {
 	case s.Hosts != "":
 		s.doubt = unknownValue
-		s.row.Value = model.ToJSON([]model.ListedHost{
-			{Name: sampleName, Environment: sampleName, Address: "192.0.2.10"},
-			{Name: sampleName + "2", Environment: sampleName, Address: "192.0.2.11"},
-		})
+		s.row.Value = model.ToJSON(s.sampleMembers())
 	case s.Sealed != "", tag == "!jsonfile", tag == "!sops", tag == "!vault":
 		s.doubt = unknownType
 		s.row.Value = []byte(lookup.Mask)
@@ -144,7 +157,7 @@ func (c *checker) isGeneratedSecret(s *setting) bool {
 	}
 
 	param := model.ParameterFor(app.row, key)
-	return param != nil && param.Generate > 0
+	return param != nil && param.Generate != 0
 }
 
 // usedKeys returns the keys that the site's applications declare or read. isComplete is false if they may read others.
@@ -206,6 +219,24 @@ func similarKey(key string, known []string) string {
 // leadingVariable matches the start of an expression in FreeMarker or Jinja.
 var leadingVariable = regexp.MustCompile(`(?:\$\{|\{\{\s*)([A-Za-z_]\w*)`)
 
+// addressVariable matches the facts that have a host's IPv4 address.
+var addressVariable = regexp.MustCompile(`_facts\W+(address|ip)\b|ansible_\w+.ipv4`)
+
+// computingAdvice says what to do instead of writing the template text in a setting.
+func (c *checker) computingAdvice(s *setting, text string) string {
+	if addressVariable.MatchString(text) {
+		return "for the host's address, write !setting {property: ip.INTERFACE}"
+	}
+
+	for _, app := range c.applications {
+		if app.FromLibrary && slices.Contains(app.keys, s.row.BaseKey()) {
+			return "set the value for each host, or copy " + app.Name + " from the library and compute it in its defaults"
+		}
+	}
+
+	return "compute the value in the application's defaults instead"
+}
+
 // checkLiteral warns if a string within n, which is part of a setting's value, tries to read a variable.
 func (c *checker) checkLiteral(s *setting, n *yamldoc.Node, used map[string]bool) {
 	for _, found := range leadingVariable.FindAllStringSubmatch(n.Text(), -1) {
@@ -217,8 +248,8 @@ func (c *checker) checkLiteral(s *setting, n *yamldoc.Node, used map[string]bool
 		}
 
 		if used[name] || isBuiltIn(name) || isAnsibleVariable(name) {
-			c.warn(n, "the value of the setting %q is not a template, so it can't read %s: "+
-				"compute the value in the application's defaults instead", s.Key, name)
+			c.warn(n, "the value of the setting %q is not a template, so it can't read %s: %s",
+				s.Key, name, c.computingAdvice(s, n.Text()))
 			return
 		}
 	}

@@ -239,15 +239,16 @@ func (c *checker) addSettings(d sitedir.Declaration, owner model.Owner) []*setti
 // writtenRow returns a setting as the site declares it. A secret has a mask as its value.
 func writtenRow(owner model.Owner, doc model.Setting) *model.SettingRow {
 	row := &model.SettingRow{
-		Owner:    owner,
-		Name:     doc.Key,
-		Value:    doc.Value,
-		Link:     doc.Link,
-		Property: doc.Property,
-		Schema:   doc.Schema,
-		Add:      doc.IsAddition(),
-		Hosts:    doc.Hosts,
-		Sealed:   doc.Sealed,
+		Owner:     owner,
+		Name:      doc.Key,
+		Value:     doc.Value,
+		Link:      doc.Link,
+		Property:  doc.Property,
+		Schema:    doc.Schema,
+		Add:       doc.IsAddition(),
+		Hosts:     doc.Hosts,
+		PublicKey: doc.PublicKey,
+		Sealed:    doc.Sealed,
 	}
 
 	row.References, _ = model.ReferencedKeys(doc.Value) // ReadSite has reported errors
