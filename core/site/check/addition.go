@@ -34,12 +34,8 @@ func (in *installation) checkStack(stack resolve.Stack) (level doubt) {
 		level = max(level, s.doubt)
 	}
 
-	// An addition whose owner doesn't assign the application is meant for the hosts that get it elsewhere.
-	others := in.optionalSettings(applied[0].row.BaseKey())
-	isMeantForSample := func(s *setting) bool {
-		return s.IsAddition() && !slices.Contains(decodeField[[]string](s.owner, "applications"), in.app.Name)
-	}
-	if slices.ContainsFunc(others, isMeantForSample) {
+	key := applied[0].row.BaseKey()
+	if in.mayLackEntries(key) {
 		level = max(level, unknownValue)
 	}
 
@@ -58,13 +54,21 @@ func (in *installation) checkStack(stack resolve.Stack) (level doubt) {
 	failedLines := in.failedLines()
 	switch {
 	case slices.ContainsFunc(applied, func(s *setting) bool { return failedLines[s.node.At()] }):
-	case slices.ContainsFunc(others, func(s *setting) bool { return !s.IsAddition() }):
+	case slices.ContainsFunc(in.optionalSettings(key), func(s *setting) bool { return !s.IsAddition() }):
 		in.warn(at, "%v", conflict) // every real host may have that other value
 	default:
 		in.fail(at, "%v", conflict)
 	}
 
 	return unknownType
+}
+
+// mayLackEntries reports whether every real host may have more additions to a key than the sample. An addition whose
+// owner doesn't assign the application is meant for the hosts that get it from another role.
+func (in *installation) mayLackEntries(key string) bool {
+	return slices.ContainsFunc(in.optionalSettings(key), func(s *setting) bool {
+		return s.IsAddition() && !slices.Contains(decodeField[[]string](s.owner, "applications"), in.app.Name)
+	})
 }
 
 // optionalSettings returns the settings with a key in the roles and host groups that a real host may have in addition

@@ -75,3 +75,16 @@ func TestAdditionsAreCheckedWithTheirLines(t *testing.T) {
 		})
 	}
 }
+
+func TestValueThatAnotherRoleMayCompleteIsNotAMistake(t *testing.T) {
+	const site = `site: s
+applications:
+  web:
+    parameters: [{key: pair, schema: {type: array, minItems: 2}}]
+    files: [{path: /a, content: "${pair?size}"}]
+roles:
+  web: {hosts: tier=web, applications: [web], settings: {pair: !add [1]}}
+`
+	expect(t, check(t, "muster.yaml", site), "mistake muster.yaml:7…at least 2")
+	expect(t, check(t, "muster.yaml", site+"  shop: {hosts: shop=yes, settings: {pair: !add [2]}}\n"))
+}

@@ -163,6 +163,10 @@ func (in *installation) doubtOfFailure(failure *freemarker.Error, templates []*t
 // about the templates in the parameter's default.
 func (in *installation) doubtOfValue(f failure, ofDefault doubt) doubt {
 	violation, isViolation := errors.AsType[*jsonschema.Violation](f.err)
+	if isViolation && len(violation.Path) == 0 && in.mayLackEntries(f.key) { // the list may only be too short
+		return unknownValue
+	}
+
 	hasRightType := in.active[f.key] != nil && in.doubts[f.key] == unknownValue
 	if isViolation && hasRightType && !violation.MayBeDueTo(sampleName, sampleNetwork, lookup.MaskText, "ssh-ed25519") {
 		return certain

@@ -78,7 +78,9 @@ func leavesOf(t reflect.Type, above []string, readOnly bool) (all []leaf) {
 			l.values = []any{"700"}
 		}
 
-		if f.Type.Kind() != reflect.Pointer { // its empty value is the same as none
+		// A setting's add is only a pointer so that an update can omit it.
+		isAdd := t == reflect.TypeFor[model.Setting]() && name == "add"
+		if f.Type.Kind() != reflect.Pointer || isAdd { // its empty value is the same as none
 			l.values = l.values[:1]
 		}
 
