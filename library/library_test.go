@@ -40,7 +40,7 @@ func example(t *testing.T, app library.Application) map[string]json.RawMessage {
 	t.Helper()
 	block := regexp.MustCompile("(?s)^```yaml\n(.*?)```").FindStringSubmatch(app.Guide())
 	if block == nil {
-		t.Fatal("the comment at the top does not begin with a block of YAML")
+		t.Fatal("the README's first example is not YAML")
 	}
 
 	v, err := yamldoc.Decode([]byte(block[1]))
@@ -83,10 +83,11 @@ func plan(
 	t.Helper()
 	w, host := hostWith(t, system)
 	_, doc := get(t, name)
-	w.App(string(model.ToJSON(doc)))
 	for key, value := range settings {
 		w.Set(w.Owner(model.LevelHost, host), model.Setting{Key: key, Value: value})
 	}
+
+	w.App(string(model.ToJSON(doc)))
 
 	// The examples of the servers request certificates.
 	if len(doc.FollowedBy) > 0 {
@@ -109,7 +110,8 @@ func plan(
 	}
 
 	for _, file := range doc.Files {
-		if failures == "" && file.When == nil && file.Each == nil {
+		isPlanned := file.When == nil || file.Name == "chrony" // its condition holds by default
+		if failures == "" && isPlanned && file.Each == nil {
 			text += w.Rendered(host, name, file.Name)
 		}
 	}
@@ -181,7 +183,8 @@ func TestConfigurationThatAReloadCanRefuseIsRisky(t *testing.T) {
 	for _, name := range []string{"haproxy", "nginx"} {
 		_, doc := get(t, name)
 		for _, file := range doc.Files {
-			if file.Name != "page" && file.Name != "interim-certificates" && file.Handled().Risky == nil {
+			isConfiguration := !slices.Contains([]string{"page", "interim-certificates", "validate"}, file.Name)
+			if isConfiguration && file.Handled().Risky == nil {
 				t.Errorf("the file %s of %s is not risky", file.Name, name)
 			}
 		}
@@ -272,6 +275,24 @@ func TestCopyIsNotEditedAfterItIsPrintedAndReadAgain(t *testing.T) {
 		if strings.Contains(string(text), "\nhandlers:") && !strings.Contains(string(text), "on: [_uninstall]") {
 			t.Errorf("%s is printed without notify:\n%s", name, text)
 		}
+	}
+}
+
+// Each directory must work by itself in a site, so applications can't share a file.
+func TestServersHaveTheSameScriptForInterimCertificates(t *testing.T) {
+	var scripts []string
+	for _, name := range []string{"haproxy", "nginx"} {
+		app, _ := get(t, name)
+		_, script, err := app.ReadSource("scripts/interim-certificates.sh")
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		scripts = append(scripts, string(script))
+	}
+
+	if scripts[0] != scripts[1] {
+		t.Error("the scripts differ: copy the one that you edited")
 	}
 }
 

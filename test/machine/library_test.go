@@ -48,6 +48,7 @@ type trialStep struct {
 	// Set lists host settings to apply in order. $CERTIFICATE and $KEY stand for the certificate for localhost and its
 	// key, from /root/certificate.pem.
 	Set   yaml.Node
+	Unset string // a host setting to delete
 	Fails string // the last setting must fail with this text
 	Check string // default: the last check, or Answers
 }
@@ -202,12 +203,12 @@ func (r *rig) prepare(name string, c trial) {
 	r.createFromLibrary(name)
 }
 
-// createFromLibrary creates an application from its file, so that an edit can be tried without building the server.
+// createFromLibrary creates an application from its files, so that an edit can be tried without building the server.
 func (r *rig) createFromLibrary(name string) {
 	r.t.Helper()
-	text, err := os.ReadFile("../../library/applications/" + name + ".yaml")
+	file, err := filepath.Abs("../../library/applications/" + name + "/application.yaml")
 	r.must(err)
-	r.muster("app", "create", "-f", r.local(name+".yaml", string(text)))
+	r.muster("app", "create", "-f", file)
 }
 
 // offerFor makes the packages of a trial available in the guest.
@@ -295,6 +296,10 @@ func (r *rig) take(s trialStep) {
 
 		r.muster("drift", "reapply", host)
 		r.waitDrift(0)
+	}
+
+	if s.Unset != "" {
+		r.muster("setting", "delete", s.Unset, "--host", host, "--yes")
 	}
 
 	r.setAll(s.Set, s.Fails)
