@@ -274,6 +274,7 @@ func fullParts() []part {
 				untagged("./test/bench/..."),
 				untagged("./api", "TestLargestRequestsStayWithinTheMemoryLimit", "TestPlanningWith*MemoryLimit",
 					"TestDryRunOfAnActionWithLargeTasks*", "TestHostBeyondTheTaskBudget*"),
+				untagged("./test/revisions", "TestHostsWithEqualAdditionsShareAManifest"),
 			},
 		},
 		{

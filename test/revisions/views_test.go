@@ -22,7 +22,7 @@ func (r *revision) mayHave(m *machine) bool {
 // mustHave reports whether a host's view must contain a revision. A host keeps a canceled revision only until
 // someone edits one of the objects of its rollout, or a role that is ordered with one of them.
 //
-// Docs: "It also loses the canceled revision when it receives a later edit of the same objects."
+// Docs: "It also loses the canceled revision when it receives a later edit of the same objects"
 // Docs: "The host returns to its desired state without that revision."
 func (o *oracle) mustHave(r *revision, m *machine) bool {
 	if !r.reaches(m.env) {
