@@ -548,7 +548,7 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 	})
 
 	// Docs: "A new rollout then delivers both revisions, starting with the hosts that failed."
-	hasFailed := m.hasFailed || slices.Contains(t.failedBefore, m.name)
+	hasFailed := m.hasFailed || slices.Contains(t.failedBefore, m.name) || o.hasFailedCanceled(t, m)
 	switch {
 	case t.isPaused:
 		reason = "the rollout is paused"
@@ -569,6 +569,19 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 	if reason != "" {
 		o.violated(1, "%s has its turn for revision %d, although %s", m.name, last.number, reason)
 	}
+}
+
+// hasFailedCanceled reports whether a host has failed a canceled revision whose objects t edits again.
+//
+// Docs: "A new rollout then delivers both revisions, starting with the hosts that failed."
+func (o *oracle) hasFailedCanceled(t *trackedRollout, m *machine) bool {
+	return slices.ContainsFunc(o.revisions, func(r *revision) bool {
+		if !r.isCanceled || !r.turns[m.name] || !r.rows.overlaps(t.rows()) {
+			return false
+		}
+
+		return r.rollout.hosts[m.name] == model.RolloutFailed || slices.Contains(r.rollout.failedBefore, m.name)
+	})
 }
 
 // hasFailedLate reports whether a host was still working when t replaced its rollout, and has then failed there.
