@@ -98,3 +98,15 @@ func withoutGenerated(plan string) string {
 func TestRedisRefusesToListenNowhere(t *testing.T) {
 	expectPlanned(t, "redis", `"redis_bind": []`, "redis_bind is empty")
 }
+
+func TestNginxRefusesTwoSitesForOneDomain(t *testing.T) {
+	const shop = `{"name": "shop", "domains": ["a.example", "b.example"], "acme": true}`
+	for other, want := range map[string]string{
+		`{"name": "wiki", "domains": ["B.example"]}`:      "a domain is listed twice",
+		`{"name": "a.example", "port": 81, "acme": true}`: "a domain is listed twice",
+		`{"name": "a.example", "port": 81}`:               "listen 81;",
+		`{"name": "a.example", "address": "192.0.2.1"}`:   "listen 192.0.2.1:80;",
+	} {
+		expectPlanned(t, "nginx", `"nginx_sites": [`+shop+", "+other+"]", want)
+	}
+}

@@ -47,6 +47,18 @@ ${indent}auth_basic_user_file ${of.password_file};
             proxy_next_upstream error timeout http_404;
         }
 </#macro>
+<#function endpoints site>
+<#local tls = site.tls!(site.certificate_file?? || (site.acme!false))>
+<#local ports = [site.port!80] + tls?then([site.tls_port!443], []) domains = site.domains![site.name]>
+<#return ports?map(port -> domains?map(domain -> "${domain?lower_case} on ${site.address!'*'}:${port}"))>
+</#function>
+<#-- nginx only warns about a repeated domain, and sends all its requests to the first site. -->
+<#assign served = nginx_sites?map(site -> endpoints(site)?flatten)?flatten?sort>
+<#list served as endpoint>
+<#if endpoint?has_next && endpoint == served[endpoint?index + 1]>
+<#stop "nginx_sites: a domain is listed twice for the same port: keep it in only one site">
+</#if>
+</#list>
 # Managed by Muster.
 user ${nginx_system.user};
 pid /run/nginx.pid;
