@@ -427,8 +427,14 @@ func writeField(b *strings.Builder, f model.SiteField) {
 	fmt.Fprintf(b, "    %s: %s -> %s\n", output.OneLine(f.Name), fieldValueText(f.Server), fieldValueText(f.Folder))
 }
 
-// fieldValueText returns a value as JSON, without the escapes for HTML that the server has added.
+// fieldValueText returns a value as JSON, without the escapes for HTML that the server has added. An addition
+// is a string that already contains JSON, so it isn't quoted again.
 func fieldValueText(value json.RawMessage) string {
+	var addition string
+	if json.Unmarshal(value, &addition) == nil && strings.HasPrefix(addition, site.TagAdd+" ") {
+		return output.OneLine(addition)
+	}
+
 	text := jsontext.Value(slices.Clone(value))
 	if err := text.Format(); err != nil {
 		return "(none)"

@@ -62,7 +62,7 @@ func TestSiteWithAdditionsIsAppliedExportedAndEdited(t *testing.T) {
 	e.expect("plan --take-over --detailed-exitcode "+copied.folder, exitDone, "")
 
 	e.edit("muster.yaml", "!add [blog]", "[blog]")
-	e.prints("plan "+e.folder, exitDone, "!add")
+	e.prints("plan "+e.folder, exitDone, `settings/names: !add ["blog"] -> ["blog"]`)
 	e.ok("apply " + e.folder + " --detach")
 	expectNames("blog shop hello")
 	e.unchanged()
