@@ -80,7 +80,7 @@ claim_repository() {
 
   # Silently starting over would hide that all backups are gone.
   [ -s "$state/id" ] || create_if_missing
-  id=$(repository_id) || die 'cannot open the repository. If it is lost for good, run muster-restic adopt'
+  id=$(repository_id) || die 'cannot open the repository. If it is permanently lost, run muster-restic adopt'
   if grep -qsx "$id" "$state/id"; then return; fi
 
   snapshots=$(restic_briefly --no-lock --quiet list snapshots) || exit
