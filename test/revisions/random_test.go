@@ -115,6 +115,7 @@ func TestRareSequencesKeepTheInvariants(t *testing.T) {
 		"a correction is queued while its release is rolled back":   9698380874573682123,
 		"a failed host has no turn in the first of two corrections": 57687822876278148,
 		"a spared host has failed a revision that was canceled":     7638849847229248080,
+		"a failed host recovers in another environment":             7213775511825241553,
 	} {
 		if result := s.play(t, generate(seed, sequenceLength(seed)), map[string]int{}); result.failure != "" {
 			t.Errorf("%s: %s\n%s", name, result.failure, strings.Join(result.log, "\n"))

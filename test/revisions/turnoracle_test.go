@@ -149,8 +149,12 @@ func (o *oracle) withholdsFailedInput(id string) bool {
 	turns := o.failedTurnsIn(id)
 	for _, t := range turns {
 		first := turns[slices.IndexFunc(turns, func(other *turn) bool { return other.machine == t.machine })]
+
+		// Docs: "Neither is moving it out of the rollout's reach, whatever it runs there."
+		isListed := slices.ContainsFunc(hosts, func(h model.RolloutHost) bool { return h.Host == t.machine.name })
+		hasLeft := o.moved[t.machine.name] && !isListed
 		for in := range t.failed {
-			if first.before[in] || o.inputs[t.machine][in] || o.isPassed(hosts, in) {
+			if first.before[in] || (o.inputs[t.machine][in] && !hasLeft) || o.isPassed(hosts, in) {
 				continue
 			}
 
