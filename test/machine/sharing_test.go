@@ -99,7 +99,8 @@ func (c company) removeAndRestoreTheWiki() {
 	c.web.sh("test ! -e /opt/wiki; ! systemctl is-active wiki")
 	c.web.sh("runuser -u shop-team -- sudo -n true; ! id wiki-team")
 	c.web.expect("muster-restic run | grep -o 'backed up [a-z-]*' | sort", "backed up homes\nbacked up shop")
-	c.db.expect(psql+`"select rolcanlogin from pg_roles where rolname = 'wiki'" -c 'select count(*) from posts'`, "f\n1")
+	c.db.expect(psql+`"select rolcanlogin from pg_roles where rolname = 'wiki'" -c 'select count(*) from posts'`,
+		"f\n1")
 
 	c.t.Log(c.muster("host", "label", "web1", "db1", "wiki=yes", "--yes"))
 	c.web.expect(wikiPage+"; cat /var/lib/wiki/upload", "wiki has 1\na picture")
