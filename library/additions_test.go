@@ -110,3 +110,10 @@ func TestNginxRefusesTwoSitesForOneDomain(t *testing.T) {
 		expectPlanned(t, "nginx", `"nginx_sites": [`+shop+", "+other+"]", want)
 	}
 }
+
+func TestDatabasesRefuseThePasswordOfAMisspelledUser(t *testing.T) {
+	for _, name := range []string{"postgresql", "mariadb"} {
+		settings := `"` + name + `_users": [{"name": "wiki"}], "` + name + `_passwords": {"wikki": "a long password"}`
+		expectPlanned(t, name, settings, "has an unknown one")
+	}
+}

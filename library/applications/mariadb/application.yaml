@@ -154,7 +154,9 @@ commands:
       PASSWORD: >-
         <#if (item.authentication!'password') == 'password'><#if !mariadb_passwords[item.user]?? && mariadb_users?filter(other ->
         other.name != item.user && (other.authentication!'password') == 'password' && !mariadb_passwords[other.name]??)?has_content><#stop
-        'two users would share mariadb_password: add theirs to mariadb_passwords'></#if>${mariadb_passwords[item.user]!mariadb_password}</#if>
+        'two users would share mariadb_password: add theirs to mariadb_passwords'><#elseif !mariadb_passwords[item.user]?? &&
+        mariadb_passwords?keys?filter(name -> !mariadb_users?map(user -> user.name)?seq_contains(name))?has_content><#stop
+        'mariadb_passwords lacks a user, and has an unknown one: correct or remove that name'></#if>${mariadb_passwords[item.user]!mariadb_password}</#if>
       PLUGIN: "${(item.authentication!'password')?switch('password', 'mysql_native_password', 'unix_socket')}"
     readOnly: true
     check: {source: scripts/check-account.sh}

@@ -196,7 +196,9 @@ commands:
       PASSWORD: >-
         <#function needs user><#return (user.login!true) && (user.authentication!'password') == 'password'></#function><#if needs(item)><#if
         !postgresql_passwords[item.name]?? && postgresql_users?filter(other -> needs(other) && !postgresql_passwords[other.name]??)?size gt 1><#stop
-        'two users would share postgresql_password: add theirs to postgresql_passwords'></#if>${postgresql_passwords[item.name]!postgresql_password}</#if>
+        'two users would share postgresql_password: add theirs to postgresql_passwords'><#elseif !postgresql_passwords[item.name]?? &&
+        postgresql_passwords?keys?filter(name -> !postgresql_users?map(user -> user.name)?seq_contains(name))?has_content><#stop
+        'postgresql_passwords lacks a user, and has an unknown one: correct or remove that name'></#if>${postgresql_passwords[item.name]!postgresql_password}</#if>
     readOnly: true
     check: {source: scripts/check-user.sh}
     run: {source: scripts/user.sh}
