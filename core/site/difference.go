@@ -370,12 +370,19 @@ func diffList(list string, current, o *Object) []Field {
 func displayedBeside(item, other *ordered.Object) any {
 	isOtherSecret := isSecret(other) || holdsSecret(other) || !IsEmpty(other.Get("sealed"))
 	_, isReference := ReferencedKey(item.Get("value"))
-	if isOtherSecret && item.Get("value") != nil && !isReference {
+	if isOtherSecret && item.Get("value") != nil && !isReference && !haveOnlyReferences(item, other) {
 		item = item.Clone()
 		item.SetValueForKey("value", archive.Mask)
 	}
 
 	return withoutSecrets(item)
+}
+
+// haveOnlyReferences reports whether two versions of a setting both have references wherever other has secrets.
+func haveOnlyReferences(item, other *ordered.Object) bool {
+	marked := item.Clone()
+	marked.SetValueForKey("schema", other.Get("schema"))
+	return HasOnlyReferences(other) && HasOnlyReferences(marked)
 }
 
 // sameSource reports whether two settings get their values in the same way: directly, as an addition, or from a link,

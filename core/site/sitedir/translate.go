@@ -394,6 +394,7 @@ func (r *siteReader) settings(owner *site.Object, all *yamldoc.Node) []any {
 			if publicKey := n.Get("publicKey").Text(); publicKey != "" {
 				doc.SetValueForKey("publicKey", publicKey)
 			}
+
 		// The tag's name without its "!" is the name of the API's field.
 		case n.Tag == site.TagHosts || n.Tag == site.TagSealed:
 			doc.SetValueForKey(n.Tag[1:], n.Text())

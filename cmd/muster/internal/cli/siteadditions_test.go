@@ -80,4 +80,7 @@ func TestSiteWithAdditionsIsAppliedExportedAndEdited(t *testing.T) {
 	e.ok("setting delete names --host h00 --detach")
 	e.edit("muster.yaml", "  blog:\n", "  blog:\n    priority: 1\n")
 	e.prints("plan "+e.folder, exitDone, `role blog sets "names", so Dev/h00 doesn't receive the items of role shop`)
+
+	e.edit("muster.yaml", "{shop: !ref db_password}", "{shop: !ref db_password, wikki: !ref db_password}")
+	e.prints("plan "+e.folder, exitDone, "wikki")
 }
