@@ -79,4 +79,16 @@ func TestOnlyClientGainsAndLosesItsAccessWithoutAnEdit(t *testing.T) {
 	}
 
 	p.mustRun("plan", "--detailed-exitcode")
+
+	// A retirement doesn't succeed while the server can't learn of it.
+	p.enroll("Prod/web2", map[string]string{"tier": "client"})
+	p.waitFor("the server to know the second client", func(context.Context) (bool, error) {
+		return read(server, authorizedKeys) != "", nil
+	})
+
+	p.mustRun("host", "pause", "vault")
+	output, status := p.muster("host", "retire", "web2", "--skip-cleanup", "--yes")
+	if status == 0 || !strings.Contains(output, "lacks the host list") {
+		t.Errorf("the server still accepts the key, but the retirement exited with status %d:\n%s", status, output)
+	}
 }

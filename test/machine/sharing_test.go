@@ -120,7 +120,7 @@ func (c company) addAndRetireAHost() {
 
 	// The machine keeps its key, as a stolen one would.
 	c.t.Log(c.muster("host", "retire", "worker1", "--skip-cleanup", "--yes"))
-	added.waitSh(logIn + " | grep 'Permission denied'")
+	added.sh(logIn + " | grep 'Permission denied'")
 	c.operations.waitSh("curl -fsS localhost:9090/api/v1/targets >/root/targets; ! grep worker1 /root/targets")
 	c.operations.sh("ls /srv/restic/worker1@Prod/repository/snapshots/*")
 	c.web.sh("muster-restic snapshots")

@@ -38,7 +38,7 @@ func hostRetireCommand() command {
 		},
 		request: func(s *session, op *client.Op) error {
 			var action model.HostAction
-			readRetireArguments(s, &action)
+			prepareRetirement(s, &action)
 			op.Body = action
 			return nil
 		},
@@ -46,7 +46,10 @@ func hostRetireCommand() command {
 	}
 }
 
-func readRetireArguments(s *session, action *model.HostAction) {
+// prepareRetirement reads the action's arguments, and makes the command wait for the readers of the hosts' lists. Until
+// they have the new lists, a retired machine keeps its access to them.
+func prepareRetirement(s *session, action *model.HostAction) {
+	s.expected.HostLists = true
 	action.Destroy = s.on("destroy")
 	action.SkipCleanup = s.on("skip-cleanup")
 }
