@@ -188,10 +188,32 @@ func (o *oracle) checkMembers(m *machine, members string) {
 	for member := range strings.FieldsSeq(members) {
 		o.checkListed(o.machine(member))
 		memberTiers := o.valuesSeen(o.machine(member), row{labelRow, member, ""})
+		memberTiers = append(memberTiers, o.tiersBeforeTurn(o.machine(member))...)
 		if !slices.ContainsFunc(o.valuesSeen(m, hostList()), func(t string) bool { return slices.Contains(memberTiers, t) }) {
 			o.violated(2, "%s receives a list with %s, which has never matched in their views", m.name, member)
 		}
 	}
+}
+
+// tiersBeforeTurn returns the tiers that rollouts give a host, if it reads the host list after its turn there.
+//
+// Docs: "In a rollout, that happens just before its turn."
+func (o *oracle) tiersBeforeTurn(m *machine) (tiers []string) {
+	label := row{labelRow, m.name, ""}
+	for _, r := range o.revisions {
+		if r.rows[label] == "" || r.rollout == nil || !r.reaches(m.env) {
+			continue
+		}
+
+		for includes := range o.views(m) {
+			after := stateOf(o.revisions, func(other *revision) bool { return includes(other) || other.rollout == r.rollout })
+			if after.hasApp(m, "lb") {
+				tiers = append(tiers, r.rows[label])
+			}
+		}
+	}
+
+	return tiers
 }
 
 // checkHolds checks that a file has no value that is new to a host while a released rollout holds the host back.
