@@ -242,13 +242,16 @@ func (e *evidence) hasDoubts() bool { return len(e.failures) > 0 }
 func (e *evidence) needsVerdicts() bool { return e.hasDoubts() || e.source().hasDoubts() }
 
 // verdictOn judges a host that is waiting for its turn.
-func (e *evidence) verdictOn(row *model.RolloutHostRow) verdict {
+func (e *evidence) verdictOn(row *model.RolloutHostRow) verdict { return e.verdictOnTurn(e.s, row) }
+
+// verdictOnTurn is like verdictOn for a turn in any rollout.
+func (e *evidence) verdictOnTurn(sender status, row *model.RolloutHostRow) verdict {
 	// A host that is still failing has nothing to lose.
 	if !e.needsVerdicts() || row.State == model.RolloutFailed || row.Failing == model.FailingThis {
 		return vouched
 	}
 
-	next, err := e.s.foresee(e.r, row.HostID)
+	next, err := sender.foresee(e.r, row.HostID)
 	if err != nil { // the turn itself reports it
 		return unproven
 	}

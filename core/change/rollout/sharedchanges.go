@@ -25,7 +25,7 @@ func newOtherBatches(r state.Reader, ro *model.RolloutRow) otherBatches {
 // of them.
 func (o otherBatches) admit(row *model.RolloutHostRow, gates pacer) bool {
 	batches := o.of(row)
-	if slices.ContainsFunc(batches, func(b *batch) bool { return !b.hasRoom(row) || !b.isSafeFor(row) }) ||
+	if slices.ContainsFunc(batches, func(b *batch) bool { return !b.hasRoom(row) || !b.isSafeFor(o.ro, row) }) ||
 		!gates.take(row) {
 		return false
 	}
@@ -37,9 +37,15 @@ func (o otherBatches) admit(row *model.RolloutHostRow, gates pacer) bool {
 	return true
 }
 
-// isSafeFor reports whether the failures of the batch's rollout let another rollout start a host now.
-func (b *batch) isSafeFor(row *model.RolloutHostRow) bool {
+// isSafeFor reports whether the failures of the batch's rollout let the rollout sender start a host now.
+func (b *batch) isSafeFor(sender *model.RolloutRow, row *model.RolloutHostRow) bool {
 	result := b.evidence.verdictOn(row)
+
+	// The turn plans the change again, which may take out what bars it, such as a removal that sender undoes.
+	if result == barred && sender.Unreleased {
+		result = b.evidence.verdictOnTurn(status{RolloutRow: sender}, row)
+	}
+
 	return result == vouched || (result == unproven && len(b.taken) == 0)
 }
 
