@@ -80,15 +80,18 @@ func TestOnlyClientGainsAndLosesItsAccessWithoutAnEdit(t *testing.T) {
 
 	p.mustRun("plan", "--detailed-exitcode")
 
-	// A retirement doesn't succeed while the server can't learn of it.
+	// No way out of the list succeeds while the server can't learn of it.
 	p.enroll("Prod/web2", map[string]string{"tier": "client"})
-	p.waitFor("the server to know the second client", func(context.Context) (bool, error) {
-		return read(server, authorizedKeys) != "", nil
+	p.enroll("Prod/web3", map[string]string{"tier": "client"})
+	p.waitFor("the server to know both clients", func(context.Context) (bool, error) {
+		return strings.Count(read(server, authorizedKeys), "\n") == 2, nil
 	})
 
 	p.mustRun("host", "pause", "vault")
-	output, status := p.muster("host", "retire", "web2", "--skip-cleanup", "--yes")
-	if status == 0 || !strings.Contains(output, "lacks the host list") {
-		t.Errorf("the server still accepts the key, but the retirement exited with status %d:\n%s", status, output)
+	for _, command := range []string{"host label web2 tier- --yes", "host retire web3 --skip-cleanup --yes"} {
+		output, status := p.muster(strings.Fields(command)...)
+		if status == 0 || !strings.Contains(output, "lacks the host list") {
+			t.Errorf("the server still accepts the key, but %q exited with status %d:\n%s", command, status, output)
+		}
 	}
 }

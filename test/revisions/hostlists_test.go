@@ -111,6 +111,25 @@ func TestLastMemberIsNotRetiredWhileAReaderNeedsIt(t *testing.T) {
 	s.expectFile("client", "uses d1", s.p1)
 }
 
+func TestOutcomeWaitsUntilAnotherEnvironmentHasLostTheLastMember(t *testing.T) {
+	s := newShop(t)
+	member := s.addHost("Prod", "d1", "db")
+	s.do(putSetting(staging, object{"key": "dbs", "hosts": "tier=db env:Prod"}))
+	s.do(setTemplate("motd", "M2<#list dbs![] as db> ${db.name}</#list>"))
+	s.expectFile("motd", "M2 d1", s.s1)
+
+	s.setOffline(s.s1, true)
+	outcome := org + "/outcome?host_lists=true&rollout=" + s.do(action("name:"+member.name, "retire", object{"yes": true}))
+	if got := get[model.Outcome](s.cluster, outcome); got.State != model.OutcomeBlocked {
+		t.Errorf("s1 still has the retired host, but the outcome is %+v", got)
+	}
+
+	s.reconnect(s.s1)
+	if got := get[model.Outcome](s.cluster, outcome); got.State != model.OutcomeSucceeded {
+		t.Errorf("s1 has the new list, but the outcome is %+v", got)
+	}
+}
+
 func TestRevertRemovesAListTogetherWithItsReaders(t *testing.T) {
 	s := newShop(t)
 	database := s.addHost("Prod", "d1", "db")

@@ -18,6 +18,7 @@ import (
 
 // ListDelivery is a host list whose current members some of its readers may lack.
 type ListDelivery struct {
+	Selector string
 	Settings []model.OwnerKeys // the settings that have the list as their value
 	Members  []string          // sorted IDs of the hosts that are in the list, or are about to be
 	Readers  []ListReader      // never empty
@@ -42,7 +43,7 @@ func (o *Roster) Undelivered(
 		isStored := err == nil && bytes.Equal(model.ToJSON(current), list.value)
 		isBroken := err != nil || (!isStored && list.problem != "")
 
-		delivery := ListDelivery{Settings: list.settings}
+		delivery := ListDelivery{Selector: list.selector, Settings: list.settings}
 		hostIDs, appIDs := o.findReaders(list)
 		for _, id := range hostIDs {
 			reader := ListReader{HostID: id}

@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/delivery"
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -31,13 +33,25 @@ func (j *judge) judgeHostLists() {
 	}
 
 	for _, list := range lists {
-		hasMember := slices.ContainsFunc(list.Members, isAffected)
+		hasMember := slices.ContainsFunc(list.Members, isAffected) || j.namesEnvironment(list.Selector, changed)
 		for _, reader := range list.Readers {
 			if hasMember || isAffected(reader.HostID) {
 				j.judgeReader(list.Settings[0], reader)
 			}
 		}
 	}
+}
+
+// namesEnvironment reports whether a list's selector names an environment from a set of IDs. The readers of such a list
+// may be in any other environment.
+func (j *judge) namesEnvironment(selector string, envIDs map[string]bool) bool {
+	for id, isIncluded := range envIDs {
+		if isIncluded && revision.NamesEnvironment(selector, lookup.EnvironmentName(j.State, id)) {
+			return true
+		}
+	}
+
+	return false
 }
 
 // mayHaveCaused reports whether the scope's change may have caused the rollout of a host list. A repeated edit has no

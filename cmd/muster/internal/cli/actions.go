@@ -86,7 +86,7 @@ func readArguments(s *session, a *model.HostAction) (err error) {
 	case "patch", "reboot":
 		readPatchArguments(s, a)
 	case rollout.ActionRetire:
-		prepareRetirement(s, a)
+		readRetireArguments(s, a)
 	case "upgrade":
 		a.For = s.text("trial")
 	case "pause":

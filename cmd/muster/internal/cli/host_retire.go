@@ -38,7 +38,7 @@ func hostRetireCommand() command {
 		},
 		request: func(s *session, op *client.Op) error {
 			var action model.HostAction
-			prepareRetirement(s, &action)
+			readRetireArguments(s, &action)
 			op.Body = action
 			return nil
 		},
@@ -46,10 +46,7 @@ func hostRetireCommand() command {
 	}
 }
 
-// prepareRetirement reads the action's arguments, and makes the command wait for the readers of the hosts' lists. Until
-// they have the new lists, a retired machine keeps its access to them.
-func prepareRetirement(s *session, action *model.HostAction) {
-	s.expected.HostLists = true
+func readRetireArguments(s *session, action *model.HostAction) {
 	action.Destroy = s.on("destroy")
 	action.SkipCleanup = s.on("skip-cleanup")
 }

@@ -119,6 +119,14 @@ func editsHosts(op client.Op) bool {
 	}, op.Name)
 }
 
+// mayUnlistHosts reports whether a route can take hosts out of host lists. Such a host keeps its access to the readers
+// of a list until they have the new one, so the command must wait for them too.
+func mayUnlistHosts(route string) bool {
+	return slices.Contains([]string{
+		"hosts.retire", "hosts.update", "host.applications.delete", "roles.update", "roles.delete",
+	}, route)
+}
+
 // expectIfUnchanged is called after an update. If the update has changed nothing, it makes the wait check the affected
 // hosts anyway, because the same update may have failed on them before.
 func (s *session) expectIfUnchanged(op client.Op, before editable) {
