@@ -247,7 +247,7 @@ func TestSettingsAreGeneratedOrListHostsAndEnvironmentHasWaves(t *testing.T) {
 
 func TestHostListGetsThePublicKeysOfAParameter(t *testing.T) {
 	t.Parallel()
-	s := newShop(t, "Keys")
+	s := newShop(t, "PublicKeys")
 	s.Do("POST", "{O}/applications/", `{"format": 2, "name": "backup", "parameters": [{"key": "backup_key", "generate": 32}],
 		"files": [{"name": "key", "path": "/etc/key", "content": "${backup_key}"}]}`)
 	p := s.Open("{O}/applications/backup/parameters")
