@@ -483,7 +483,8 @@ func (u *rollback) rerun(ctx context.Context, e entry) error {
 	risky := slices.ContainsFunc(u.entries, func(other entry) bool {
 		return other.Risky && other.Num <= e.Num && other.Type != "firewall" // rules need no script
 	})
-	if added || e.Once || (!risky && !e.Handles) || !u.followsResource(e) {
+	activatesFiles := (risky || e.Handles) && u.followsResource(e)
+	if added || e.Once || !activatesFiles {
 		return errors.New("only a command in risky.undo can undo what this script did")
 	}
 

@@ -169,7 +169,7 @@ type Change struct {
 	Installs []string `json:"installs,omitempty"`
 	// Removals has the applications that it uninstalls because the desired state lacks them.
 	Removals []Removal `json:"removals,omitempty"`
-	// Waits says which role on another host, or which returning application, the change waits for, or is empty.
+	// Waits says which role on another host, host list or returning application the change waits for, or is empty.
 	Waits string `json:"waits,omitempty"`
 	// AwaitedRollout is the key of the rollout that Waits names, which restores an application in Removals, or is empty.
 	AwaitedRollout string `json:"awaitedRollout,omitempty"`

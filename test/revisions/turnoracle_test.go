@@ -150,7 +150,7 @@ func (o *oracle) withholdsFailedInput(id string) bool {
 	for _, t := range turns {
 		first := turns[slices.IndexFunc(turns, func(other *turn) bool { return other.machine == t.machine })]
 
-		// Docs: "Neither is moving it out of the rollout's reach, whatever it runs there."
+		// Docs: "Neither is moving it to an environment that the rollout doesn't change."
 		isListed := slices.ContainsFunc(hosts, func(h model.RolloutHost) bool { return h.Host == t.machine.name })
 		hasLeft := o.moved[t.machine.name] && !isListed
 		for in := range t.failed {

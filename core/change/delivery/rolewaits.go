@@ -145,11 +145,12 @@ func (o *Roster) waitOf(change *model.Change) wait {
 		return w
 	}
 
-	return wait{reason: o.missingRoleReason(change)}
+	return wait{reason: o.installationWaitReason(change)}
 }
 
-// missingRoleReason returns which role a change still waits for, or "". Hosts never wait for each other.
-func (o *Roster) missingRoleReason(change *model.Change) string {
+// installationWaitReason returns which role, or which of its host's own lists, a change still waits for, or "". Hosts
+// that would wait for each other don't wait.
+func (o *Roster) installationWaitReason(change *model.Change) string {
 	host, ok := state.Get[model.HostRow](o.r, change.HostID)
 	if !ok || host.Observed { // an observed host installs nothing
 		return ""

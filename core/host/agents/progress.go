@@ -11,7 +11,13 @@ import (
 // report that arrives late.
 func RecordProgress(tx *state.Tx, agentID, orderID string, progress model.OrderProgress) error {
 	o, ok := state.Edit[model.Order](tx, orderID)
-	if !ok || o.AgentID != agentID || o.Undoing || (progress.Reached <= o.Reached && !progress.Undoing) {
+	if !ok || o.AgentID != agentID {
+		return nil
+	}
+
+	// Undoing is an order's last stage, so no report can be newer.
+	hasAdvanced := progress.Reached > o.Reached || progress.Undoing
+	if o.Undoing || !hasAdvanced {
 		return nil
 	}
 
