@@ -16,7 +16,6 @@ func showOutcome(c *call, r state.Reader, at scope) (any, error) {
 	caller := changeoutcome.Caller{Viewer: c.rolloutViewer(r, at), Fleet: c.srv.cfg.Fleet, Access: c.fleetAccess(r, at)}
 	return changeoutcome.Get(caller, model.OutcomeScope{
 		Rollouts:    c.query["rollout"],
-		HostLists:   c.flag("host_lists", false),
 		Site:        c.query.Get("site"),
 		Only:        c.query["only"],
 		Machines:    c.query["machine"],

@@ -3914,7 +3914,6 @@ func (c *Client) ReportApply(ctx context.Context, org string, body model.ApplyRe
 //
 // Options:
 //   - [WithRollout]: ID of a rollout that must succeed. It may be repeated.
-//   - [WithHostLists]: Also judge the readers of the host lists that these rollouts have changed.
 //   - [WithSite]: Also judge what this site assigns, and what its earlier applies have delivered.
 //   - [WithOnly]: Limit the site to this path, such as applications/web. It may be repeated.
 //   - [WithMachine]: A host for which the site creates a machine, as ENVIRONMENT/HOST. It may be repeated.
@@ -5341,9 +5340,6 @@ func WithHost(value string) Option { return withQuery("host", value) }
 
 // WithHostId sets the query parameter host_id.
 func WithHostId(value string) Option { return withQuery("host_id", value) }
-
-// WithHostLists sets the query parameter host_lists.
-func WithHostLists(value bool) Option { return withQuery("host_lists", value) }
 
 // WithIndex sets the query parameter index.
 func WithIndex(value string) Option { return withQuery("index", value) }

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -83,7 +82,6 @@ func InScope(scope model.OutcomeScope) Option {
 	return func(r *request) {
 		for name, values := range map[string][]string{
 			"rollout":     scope.Rollouts,
-			"host_lists":  {strconv.FormatBool(scope.HostLists)},
 			"site":        {scope.Site},
 			"only":        scope.Only,
 			"machine":     scope.Machines,

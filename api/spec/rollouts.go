@@ -192,7 +192,6 @@ func rollouts() []Section {
 			Response: jsonOf[model.Outcome](),
 			Query: []Param{
 				param[string]("rollout", "ID of a rollout that must succeed. It may be repeated."),
-				param[bool]("host_lists", "Also judge the readers of the host lists that these rollouts have changed."),
 				param[string]("site", "Also judge what this site assigns, and what its earlier applies have delivered."),
 				param[string]("only", "Limit the site to this path, such as applications/web. It may be repeated."),
 				param[string]("machine", "A host for which the site creates a machine, as ENVIRONMENT/HOST. It may be repeated."),

@@ -21,8 +21,6 @@ const (
 // state of hosts, and exclude each other.
 type OutcomeScope struct {
 	Rollouts []string // IDs of the rollouts that a command has started or continued
-	// HostLists adds the readers of the host lists that those rollouts have changed.
-	HostLists bool
 
 	Site     string   // name of a site, whose applications must match it
 	Only     []string // paths that limit the site

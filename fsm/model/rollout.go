@@ -57,6 +57,8 @@ type RolloutRow struct {
 	Unreleased bool `json:"unreleased,omitempty"`
 	// HostList is the key of the host list whose new members it delivers, or "".
 	HostList string `json:"hostList,omitempty"`
+	// ListEnvironments has the IDs of the environments in which its request may have changed the members of host lists.
+	ListEnvironments []string `json:"listEnvironments,omitempty"`
 	// Windows has the IDs of the environments whose maintenance window must open before the revisions are released.
 	Windows []string `json:"windows,omitempty"`
 

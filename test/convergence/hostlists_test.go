@@ -81,14 +81,21 @@ func TestOnlyClientGainsAndLosesItsAccessWithoutAnEdit(t *testing.T) {
 	p.mustRun("plan", "--detailed-exitcode")
 
 	// No way out of the list succeeds while the server can't learn of it.
-	p.enroll("Prod/web2", map[string]string{"tier": "client"})
-	p.enroll("Prod/web3", map[string]string{"tier": "client"})
-	p.waitFor("the server to know both clients", func(context.Context) (bool, error) {
-		return strings.Count(read(server, authorizedKeys), "\n") == 2, nil
+	commands := map[string]string{
+		"web2": "host label web2 tier- --yes",
+		"web3": "host retire web3 --skip-cleanup --yes",
+		"web4": "machine forget web4",
+	}
+	for name := range commands {
+		p.enroll("Prod/"+name, map[string]string{"tier": "client"})
+	}
+
+	p.waitFor("the server to know all clients", func(context.Context) (bool, error) {
+		return strings.Count(read(server, authorizedKeys), "\n") == len(commands), nil
 	})
 
 	p.mustRun("host", "pause", "vault")
-	for _, command := range []string{"host label web2 tier- --yes", "host retire web3 --skip-cleanup --yes"} {
+	for _, command := range commands {
 		output, status := p.muster(strings.Fields(command)...)
 		if status == 0 || !strings.Contains(output, "lacks the host list") {
 			t.Errorf("the server still accepts the key, but %q exited with status %d:\n%s", command, status, output)

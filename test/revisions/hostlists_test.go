@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/sshkey"
@@ -119,14 +120,94 @@ func TestOutcomeWaitsUntilAnotherEnvironmentHasLostTheLastMember(t *testing.T) {
 	s.expectFile("motd", "M2 d1", s.s1)
 
 	s.setOffline(s.s1, true)
-	outcome := org + "/outcome?host_lists=true&rollout=" + s.do(action("name:"+member.name, "retire", object{"yes": true}))
-	if got := get[model.Outcome](s.cluster, outcome); got.State != model.OutcomeBlocked {
-		t.Errorf("s1 still has the retired host, but the outcome is %+v", got)
-	}
+	id := s.do(action("name:"+member.name, "retire", object{"yes": true}))
+	s.expectOutcome(id, model.OutcomeBlocked)
 
 	s.reconnect(s.s1)
-	if got := get[model.Outcome](s.cluster, outcome); got.State != model.OutcomeSucceeded {
-		t.Errorf("s1 has the new list, but the outcome is %+v", got)
+	s.expectOutcome(id, model.OutcomeSucceeded)
+}
+
+func (s *shop) expectOutcome(id string, want model.OutcomeState) {
+	s.t.Helper()
+	if id == "" {
+		s.t.Fatal("the request has no rollout, so a client has nothing to wait for")
+	}
+
+	if got := get[model.Outcome](s.cluster, org+"/outcome?rollout="+id); got.State != want {
+		s.t.Fatalf("the outcome is %+v, want %s", got, want)
+	}
+}
+
+// newShopWithMember returns a shop in which the host lb1 lists the host m1, which has the label tier=member and the
+// application tool. The role member assigns nothing, so m1 itself needs no change to leave the list.
+func newShopWithMember(t *testing.T, selector string) (s *shop, member, reader *machine) {
+	t.Helper()
+	s = newShop(t)
+	s.do(site(createApplication(application("tool")), setTemplate("tool", "T"), createRole("member", "tier=member")))
+	member = s.addHost("Prod", "m1", "member")
+	s.do(install(member, "tool"))
+	reader = s.addBalancer(selector)
+	s.expectFile("lb", "L1 m1", reader)
+	return s, member, reader
+}
+
+func TestOutcomeWaitsForTheReadersHoweverAHostLeavesAList(t *testing.T) {
+	member := &machine{env: "Prod", name: "m1"}
+	onMember := func(name string, arguments object) request { return action("name:m1", name, arguments) }
+	for name, tc := range map[string]struct {
+		selector string
+		request  request
+	}{
+		"label":            {"tier=member", setTier(member, "none")},
+		"label in waves":   {"tier=member", setTier(member, "none").with("batch=1")},
+		"label action":     {"tier=member", onMember("label", object{"labels": object{"tier": nil}})},
+		"role":             {"role:member", updateRole("member", "tier=none")},
+		"site":             {"role:member", site(updateRole("member", "tier=none"))},
+		"uninstall":        {"app:tool", uninstall(member, "tool")},
+		"uninstall action": {"app:tool", onMember("remove", object{"application": "tool"})},
+		"move":             {"tier=member", moveHost(member, "Staging")},
+		"move action":      {"tier=member", onMember("move", object{"environment": "Staging"})},
+		"rename":           {"tier=member", request{"PUT", member.path(), object{"name": "m2"}}},
+		"forget":           {"tier=member", request{"PUT", member.path() + "/instance/_forget", nil}},
+		"forget action":    {"tier=member", onMember("forget", object{"yes": true})},
+		"destroy action":   {"tier=member", onMember("destroy", object{"yes": true})},
+		"retire":           {"tier=member", onMember("retire", object{"yes": true, "skipCleanup": true})},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, _, reader := newShopWithMember(t, tc.selector)
+			s.setOffline(reader, true)
+			id := s.start(tc.request)
+			s.lead()
+			if got := get[model.Outcome](s.cluster, org+"/outcome?rollout="+id); got.State == model.OutcomeSucceeded {
+				t.Fatal("the outcome has succeeded before the list was updated")
+			}
+
+			s.settle()
+			s.advance(24 * time.Hour)
+			s.expectOutcome(id, model.OutcomeBlocked)
+
+			s.reconnect(reader)
+			s.expectOutcome(id, model.OutcomeSucceeded)
+			if got := reader.files[fileOf("lb")]; strings.Contains(got, "m1") {
+				t.Errorf("the reader still has %q", got)
+			}
+		})
+	}
+}
+
+func TestOutcomeIgnoresListsThatItsRolloutHasNotChanged(t *testing.T) {
+	s, member, reader := newShopWithMember(t, "tier=member")
+	old := s.do(setTier(s.p1, "member"))
+	s.advance(2 * time.Hour)
+	unrelated := s.do(set(prod, "v", "v2"))
+
+	s.setOffline(reader, true)
+	leaving := s.start(setTier(member, "none"))
+	for _, want := range []model.OutcomeState{model.OutcomeRunning, model.OutcomeBlocked} {
+		s.expectOutcome(leaving, want)
+		s.expectOutcome(old, model.OutcomeSucceeded)
+		s.expectOutcome(unrelated, model.OutcomeSucceeded)
+		s.settle()
 	}
 }
 

@@ -41,12 +41,12 @@ func mayNeedOrder(r state.Reader, diff revision.Diff) bool {
 		return true
 	}
 
-	return newRoles+hosts+installations > 0 && hasHostListInAnyView(r, diff.OrgID)
+	return newRoles+hosts+installations > 0 && HasHostListInAnyView(r, diff.OrgID)
 }
 
-// hasHostListInAnyView reports whether some host may read a host list. A list that was deleted from the latest state
+// HasHostListInAnyView reports whether some host may read a host list. A list that was deleted from the latest state
 // still counts while that deletion is unreleased or waits for a promotion.
-func hasHostListInAnyView(r state.Reader, orgID string) bool {
+func HasHostListInAnyView(r state.Reader, orgID string) bool {
 	return state.Any[model.SettingRow](r, model.HostListsOf(orgID)) ||
 		state.Any[model.HostListRow](r, model.ObjectsOf(orgID))
 }

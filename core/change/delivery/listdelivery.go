@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/fleet"
@@ -22,6 +23,7 @@ type ListDelivery struct {
 	Settings []model.OwnerKeys // the settings that have the list as their value
 	Members  []string          // sorted IDs of the hosts that are in the list, or are about to be
 	Readers  []ListReader      // never empty
+	IsStored bool              // the setting has the current members
 }
 
 // ListReader is a host that reads a host list, and may lack its current members.
@@ -30,6 +32,43 @@ type ListReader struct {
 	// State is RolloutRunning if the list is on its way, RolloutPending if it cannot advance for now, or RolloutFailed.
 	State  model.RolloutState
 	Reason string
+}
+
+// listEnvironments returns the ListEnvironments of the rollout of a write. diff is the versioned part of the write.
+func (w *write) listEnvironments(r state.Reader, ro *model.RolloutRow, diff revision.Diff) (envIDs []string) {
+	if ro.HostList != "" || !HasHostListInAnyView(r, w.orgID) {
+		return nil
+	}
+
+	// A host without a machine has no address, so it is in no list.
+	envIDs = revision.ListEnvironments(r, w.Track, diff.Only(r, func(name state.RowName) bool {
+		hostID := diff.HostOf(r, name)
+		return hostID == "" || HasMachine(r, hostID)
+	}))
+
+	// Revisions cover neither a host's machine, nor its name and environment.
+	for _, name := range w.names {
+		old, existed := state.Get[model.HostRow](w.earlier, name.Key)
+		if !existed || !HasMachine(w.earlier, old.ID) {
+			continue
+		}
+
+		current, exists := state.Get[model.HostRow](r, old.ID)
+		switch {
+		case !exists || !HasMachine(r, old.ID):
+			envIDs = append(envIDs, old.EnvID())
+		case current.Name != old.Name || current.EnvID() != old.EnvID():
+			envIDs = append(envIDs, old.EnvID(), current.EnvID())
+		}
+	}
+
+	for _, id := range append([]string{ro.Replaces}, ro.Inherits...) {
+		if replaced, ok := state.Get[model.RolloutRow](r, model.RolloutKey(w.orgID, id)); ok {
+			envIDs = append(envIDs, replaced.ListEnvironments...)
+		}
+	}
+
+	return model.Union(envIDs)
 }
 
 // Undelivered returns the host lists that have yet to be stored, or applied by a machine that reads them. isIdle
@@ -43,7 +82,7 @@ func (o *Roster) Undelivered(
 		isStored := err == nil && bytes.Equal(model.ToJSON(current), list.value)
 		isBroken := err != nil || (!isStored && list.problem != "")
 
-		delivery := ListDelivery{Selector: list.selector, Settings: list.settings}
+		delivery := ListDelivery{Selector: list.selector, Settings: list.settings, IsStored: isStored}
 		hostIDs, appIDs := o.findReaders(list)
 		for _, id := range hostIDs {
 			reader := ListReader{HostID: id}

@@ -53,7 +53,7 @@ type futureList struct {
 func ForecastLists(ctx context.Context, tx *state.Tx, affected []string) (*ListForecast, error) {
 	f := &ListForecast{tx: tx, hosts: map[string]*futureHost{}, provided: map[[2]string]bool{}}
 	orgID := editedOrganization(tx)
-	if orgID == "" || !hasHostListInAnyView(tx, orgID) {
+	if orgID == "" || !HasHostListInAnyView(tx, orgID) {
 		return f, nil
 	}
 

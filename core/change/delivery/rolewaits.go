@@ -55,7 +55,7 @@ func initialWait(r state.Reader, host *model.HostRow, change *model.Change) stri
 		return NeedReason(needed[0])
 	}
 
-	if hasHostListInAnyView(r, host.OrgID) && NewRoster(r, host.OrgID).awaitsOwnList(change) {
+	if HasHostListInAnyView(r, host.OrgID) && NewRoster(r, host.OrgID).awaitsOwnList(change) {
 		return document.EnteringReason
 	}
 

@@ -167,9 +167,9 @@ func environmentWaves(r state.Reader, orgID string) map[string]model.Waves {
 // A revision without waves is released immediately. Otherwise it stays hidden from each host until the host's turn. If
 // it overlaps open rollouts, ro takes their place and delivers their revisions too.
 //
-// It returns false and stores no rollout if the transaction changes no host, unless ro is a revert. It returns an
-// Invalid error if the canary is not affected, and a Conflict error if roles disagree or an emergency would join a
-// rollout.
+// It returns false and stores no rollout if the transaction changes no host and no host list, unless ro is a revert. It
+// returns an Invalid error if the canary is not affected, and a Conflict error if roles disagree or an emergency would
+// join a rollout.
 func BeginRollout(tx *state.Tx, ro *model.RolloutRow, requested model.Waves) (bool, error) {
 	// The revision must have these marks, or the history would show the values.
 	if err := revision.KeepSecret(tx, revision.UnmarkedRestoredSecrets(tx)); err != nil {
@@ -206,14 +206,22 @@ func (w *write) beginRollout(tx *state.Tx, ro *model.RolloutRow, requested model
 		err = w.deliverRevision(tx, ro, diff, requested)
 	}
 
-	if err != nil || (ChangedHosts(tx) == 0 && !ro.Reverts && !ro.Unreleased) {
+	if err != nil {
 		return false, err
 	}
 
-	if !ro.Unreleased {
+	ro.ListEnvironments = w.listEnvironments(tx.Untracked(), ro, diff)
+	switch {
+	case ro.Unreleased:
+	case ChangedHosts(tx) > 0 || ro.Reverts:
 		if err := paceChanges(tx, ro, requested); err != nil {
 			return false, err
 		}
+	case len(ro.ListEnvironments) > 0:
+		// The lists reach their readers later. Clients wait for that through the outcome of this rollout.
+		ro.Title = cmp.Or(ro.Title, "Update host lists")
+	default:
+		return false, nil
 	}
 
 	for _, id := range ro.Revisions {

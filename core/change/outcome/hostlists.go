@@ -2,37 +2,53 @@ package outcome
 
 import (
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+// listPeriod is how long after a rollout's end an update of a host list may still be its effect. Lists follow within a
+// minute, so this allows for an outage of the cluster. Without a limit, old rollouts would answer for every later update.
+const listPeriod = time.Hour
+
+// mayHaveChangedLists reports whether one of the scope's own rollouts can have changed the members of a host list.
+func (j *judge) mayHaveChangedLists() bool {
+	return slices.ContainsFunc(j.own, func(ro *model.RolloutRow) bool {
+		return len(ro.ListEnvironments) > 0 || (rollout.MayRelist(ro) && delivery.HasHostListInAnyView(j.State, j.OrgID))
+	})
+}
+
 // judgeHostLists judges the hosts that lack the current members of a host list. A host enters its lists only after its
 // own change, so the scope's rollouts end before the readers have the result.
-func (j *judge) judgeHostLists() {
+func (j *judge) judgeHostLists(selected []*host) {
+	// A scope with hosts asks about the present, however old its rollouts are.
+	deadline := sync.OnceValue(func() time.Time { return j.lastActivity().Add(listPeriod) })
+	isInTime := func(update time.Time) bool { return j.scope.HasHosts() || update.Before(deadline()) }
+
 	isIdle := func(id string) bool { return j.hosts[id] == nil || j.hosts[id].isSettled() }
-	lists := delivery.NewRoster(j.State, j.OrgID).Undelivered(isIdle, j.mayHaveCaused)
+	counts := func(list *model.RolloutRow) bool { return j.mayHaveCaused(list) && isInTime(list.Created) }
+	lists := delivery.NewRoster(j.State, j.OrgID).Undelivered(isIdle, counts)
 	if len(lists) == 0 {
 		return
 	}
 
-	// A host that has left a list is no longer among its members, so its whole environment counts.
-	changed := map[string]bool{}
-	for _, ro := range j.own {
-		for _, row := range state.List[model.RolloutHostRow](j.State, model.ObjectsOf(ro.Key())) {
-			changed[row.EnvID] = j.scope.HostLists
-		}
-	}
-
+	changed := j.listEnvironments(selected)
 	isAffected := func(id string) bool {
 		h := j.hosts[id]
 		return h != nil && h.isVisible && (changed[h.Row.EnvID()] || j.isJudged(h))
 	}
 
 	for _, list := range lists {
+		if !list.IsStored && !isInTime(j.State.Now()) {
+			continue
+		}
+
 		hasMember := slices.ContainsFunc(list.Members, isAffected) || j.namesEnvironment(list.Selector, changed)
 		for _, reader := range list.Readers {
 			if hasMember || isAffected(reader.HostID) {
@@ -40,6 +56,56 @@ func (j *judge) judgeHostLists() {
 			}
 		}
 	}
+}
+
+// listEnvironments returns the set of the IDs of the environments in which the scope may have changed the members of
+// host lists. A host that has left a list is no longer among its members, so its whole environment counts.
+func (j *judge) listEnvironments(selected []*host) map[string]bool {
+	envIDs := map[string]bool{}
+	for _, ro := range j.own {
+		for _, id := range ro.ListEnvironments {
+			envIDs[id] = true
+		}
+
+		if !j.isDeployment() && !rollout.MayRelist(ro) {
+			continue
+		}
+
+		for _, row := range state.List[model.RolloutHostRow](j.State, model.ObjectsOf(ro.Key())) {
+			envIDs[row.EnvID] = true
+			if moved := j.hosts[row.HostID]; moved != nil {
+				envIDs[moved.Row.EnvID()] = true
+			}
+		}
+	}
+
+	// A platform destroys a machine without a rollout.
+	for _, h := range selected {
+		if j.scope.Selector != "" && h.Summary.State == model.HostDefined {
+			envIDs[h.Row.EnvID()] = true
+		}
+	}
+
+	return envIDs
+}
+
+// lastActivity returns when one of the scope's own rollouts was last started or released, or has finished a host.
+func (j *judge) lastActivity() time.Time {
+	var times []time.Time
+	for _, ro := range j.own {
+		times = append(times, ro.Created)
+		for _, row := range state.List[model.RolloutHostRow](j.State, model.ObjectsOf(ro.Key())) {
+			times = append(times, row.Ended)
+		}
+
+		for _, id := range ro.Revisions {
+			if row, ok := state.Get[model.RevisionRow](j.State, model.RevisionKey(j.OrgID, id)); ok {
+				times = append(times, row.Released)
+			}
+		}
+	}
+
+	return slices.MaxFunc(times, time.Time.Compare)
 }
 
 // namesEnvironment reports whether a list's selector names an environment from a set of IDs. The readers of such a list

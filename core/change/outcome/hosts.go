@@ -30,6 +30,7 @@ func (h *host) isUpdating() bool {
 
 // judgeHosts judges everything but the scope's own rollouts.
 func (j *judge) judgeHosts() error {
+	state.Admit(j.State, j.OrgID)
 	j.sites = state.List[model.SiteRow](j.State, model.ObjectsOf(j.OrgID))
 	if j.scope.Site != "" && j.envID == "" {
 		j.handover = rollout.HandoverOf(j.State, j.OrgID, false)
@@ -41,7 +42,7 @@ func (j *judge) judgeHosts() error {
 	}
 
 	j.judgeMachines(selected)
-	j.judgeHostLists()
+	j.judgeHostLists(selected)
 	for _, open := range j.ListUnfinished() {
 		j.judgeOpenRollout(open)
 	}

@@ -30,7 +30,6 @@ func OfAwaitedApply(r state.Reader, index *fleet.Index, work *model.MachineWork)
 		Rollouts:    work.Apply.Rollouts,
 		Machines:    work.Apply.Machines,
 		DriftBefore: work.Apply.DriftBefore,
-		HostLists:   true,
 	})
 	if err != nil || result.State != model.OutcomeSucceeded {
 		return result.State, err
@@ -46,7 +45,6 @@ func OfAwaitedApply(r state.Reader, index *fleet.Index, work *model.MachineWork)
 	result, err = Get(caller, model.OutcomeScope{
 		Environment: lookup.EnvironmentName(r, host.EnvID()),
 		DriftBefore: model.IgnoreDrift(),
-		HostLists:   true,
 	})
 
 	return result.State, err

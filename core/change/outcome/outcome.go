@@ -89,8 +89,7 @@ func Get(caller Caller, scope model.OutcomeScope) (model.Outcome, error) {
 		return model.Outcome{}, err
 	}
 
-	readsHosts := scope.HasHosts() || scope.HostLists
-	if readsHosts || len(scope.Rollouts) > 1 {
+	if scope.HasHosts() || len(scope.Rollouts) > 1 {
 		state.Admit(j.State, j.OrgID)
 	}
 
@@ -105,7 +104,7 @@ func Get(caller Caller, scope model.OutcomeScope) (model.Outcome, error) {
 
 	// While the scope's own rollouts run, they may still correct everything else.
 	own := j.combinedState()
-	if readsHosts && own != model.OutcomeRunning {
+	if own != model.OutcomeRunning && (scope.HasHosts() || j.mayHaveChangedLists()) {
 		if err := j.judgeHosts(); err != nil {
 			return model.Outcome{}, err
 		}

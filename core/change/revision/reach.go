@@ -27,12 +27,11 @@ func ReachOf(r state.Reader, edited model.TrackID, diff Diff) Reach {
 	var builders []*reachBuilder
 	var lists []model.OwnerKeys
 	for _, track := range TrackIDs(r, diff.OrgID) {
-		visible := diff.Only(r, func(name state.RowName) bool {
-			return track == edited || (edited == model.MainTrack && !Holds(r, track, name))
-		})
+		b := newReachBuilder(r, track, visibleIn(r, track, edited, diff))
+		for _, change := range b.listChanges() {
+			lists = append(lists, change.setting)
+		}
 
-		b := newReachBuilder(r, track, visible)
-		lists = append(lists, b.affectedHostLists(append(Versions(r, diff.OrgID), b.before), visible)...)
 		builders = append(builders, b)
 	}
 
@@ -48,9 +47,29 @@ func ReachOf(r state.Reader, edited model.TrackID, diff Diff) Reach {
 	return reach
 }
 
+// visibleIn returns the part of a diff in the track edited that another track, or the same one, receives immediately.
+func visibleIn(r state.Reader, track, edited model.TrackID, diff Diff) Diff {
+	return diff.Only(r, func(name state.RowName) bool {
+		return track == edited || (edited == model.MainTrack && !Holds(r, track, name))
+	})
+}
+
+// ListEnvironments returns the sorted IDs of the environments in which a diff can make hosts enter or leave host lists,
+// or change their public keys there. Like ReachOf, it evaluates no selector.
+func ListEnvironments(r state.Reader, edited model.TrackID, diff Diff) (envIDs []string) {
+	for _, track := range TrackIDs(r, diff.OrgID) {
+		for _, change := range newReachBuilder(r, track, visibleIn(r, track, edited, diff)).listChanges() {
+			envIDs = append(envIDs, change.envID)
+		}
+	}
+
+	return model.Union(envIDs)
+}
+
 // reachBuilder finds the reach of a diff within one track.
 type reachBuilder struct {
 	Reach
+	r              state.Reader
 	orgID          string
 	track          model.TrackID
 	diff           Diff
@@ -65,6 +84,7 @@ func newReachBuilder(r state.Reader, track model.TrackID, diff Diff) *reachBuild
 	before, _ := diff.States(head)
 	return &reachBuilder{
 		Reach:   Reach{Hosts: map[string]bool{}, Environments: map[string]bool{}},
+		r:       r,
 		orgID:   diff.OrgID,
 		track:   track,
 		diff:    diff,
@@ -259,20 +279,26 @@ func (b *reachBuilder) addPendingInstallations(name string) {
 	}
 }
 
-// affectedHostLists returns the settings whose readers can notice that the diff makes a host of the track join or leave
-// a host list, in any of the states.
-func (b *reachBuilder) affectedHostLists(states []state.Reader, diff Diff) (lists []model.OwnerKeys) {
-	for _, r := range states {
+// listChange says that the members of a host list can change in one environment.
+type listChange struct {
+	envID   string
+	setting model.OwnerKeys // whose readers notice it
+}
+
+// listChanges returns where the diff can make a host of the track join or leave a host list, in any version of the
+// state.
+func (b *reachBuilder) listChanges() (changes []listChange) {
+	for _, r := range append(Versions(b.r, b.orgID), b.before) {
 		for _, list := range state.List[model.SettingRow](r, model.HostListsOf(b.orgID)) {
-			for _, env := range append(b.environmentsChanging(diff, list.Hosts), b.environmentsRekeying(list)...) {
+			for _, env := range append(b.environmentsChanging(b.diff, list.Hosts), b.environmentsRekeying(list)...) {
 				if setting, isSeen := listAsSeenFrom(r, list, env); isSeen {
-					lists = append(lists, setting)
+					changes = append(changes, listChange{env.ID, setting})
 				}
 			}
 		}
 	}
 
-	return lists
+	return changes
 }
 
 // environmentsChanging returns the track's environments in which a diff can change the hosts that match the selector of

@@ -34,6 +34,7 @@ type Action struct {
 	noAgent    bool // it waits for neither the agent nor the end of a pause
 	driver     bool // it ends when the driver has done its work
 	reversible bool // run sets the undo
+	relists    bool // it can make the host enter or leave host lists
 	harmless   bool // it changes no machine, so no gate applies
 	observable bool // on an observed host, it only compares the machine instead of being refused
 }
@@ -111,6 +112,12 @@ func actionOf(ro *model.RolloutRow) Action {
 	return actionsByName()[ro.Action.Action]
 }
 
+// MayRelist reports whether a rollout runs an action that can make its hosts enter or leave host lists. For an edit, see
+// model.RolloutRow.ListEnvironments.
+func MayRelist(ro *model.RolloutRow) bool {
+	return ro.Action != nil && (actionOf(ro).relists || ro.Action.Action == actionRevert)
+}
+
 // operate returns the definition of an action that runs only what has been deployed to the host.
 func operate(name, help string, arguments ...model.ActionArgument) model.ActionDefinition {
 	return model.ActionDefinition{Name: name, Help: help, Permission: model.PermOperate, Arguments: arguments}
@@ -161,6 +168,7 @@ func editActions() []Action {
 		title:      "Install {application}",
 		run:        (*target).install,
 		reversible: true,
+		relists:    true,
 	}, {
 		ActionDefinition: edit("remove", "Uninstall an application", application,
 			typed(model.ArgumentBoolean, optional("purge", "also remove what was there before the application"))),
@@ -168,6 +176,7 @@ func editActions() []Action {
 		title:      "Remove {application}",
 		run:        (*target).remove,
 		reversible: true,
+		relists:    true,
 	}, {
 		ActionDefinition: edit("set", "Set a setting", key, typed(model.ArgumentJSON, required("value", "its value")),
 			optional("application", ownerHelp)),
@@ -188,6 +197,7 @@ func editActions() []Action {
 		title:      "Move to {environment}",
 		run:        (*target).move,
 		reversible: true,
+		relists:    true,
 	}, {
 		ActionDefinition: edit("label", "Set or remove labels",
 			typed(model.ArgumentJSON, required("labels", `like {"tier": "web", "old": null}`))),
@@ -195,6 +205,7 @@ func editActions() []Action {
 		title:      "Label {labels}",
 		run:        (*target).label,
 		reversible: true,
+		relists:    true,
 		noAgent:    true,
 	}}
 }
@@ -307,6 +318,7 @@ func hostActions() []Action {
 		title:            "Delete the host",
 		run:              onHost(orchestrate.DeleteHost),
 		noAgent:          true,
+		relists:          true,
 	}}
 }
 
@@ -337,6 +349,10 @@ func machineActions() []Action {
 	destroy := newAction("destroy", "Destroy the machine",
 		Route{Name: routePrefix + "delete"}, machines.Destroy)
 	destroy.driver = true
+	destroy.relists = true
+
+	forget := newAction("forget", "Forget the machine", Route{Name: routePrefix + "forget"}, delivery.DeleteMachine)
+	forget.relists = true
 	return []Action{
 		{
 			ActionDefinition: deploy("provision", "Create a machine for the host"),
@@ -346,6 +362,7 @@ func machineActions() []Action {
 			skip:             (*target).skipIfProvisioned,
 			noAgent:          true,
 			driver:           true,
+			relists:          true,
 		},
 		{
 			ActionDefinition: operate("power", "Change the power of the machine"),
@@ -364,7 +381,7 @@ func machineActions() []Action {
 			driver:  true,
 		},
 		destroy,
-		newAction("forget", "Forget the machine", Route{Name: routePrefix + "forget"}, delivery.DeleteMachine),
+		forget,
 		lockAction("lock", "Lock the machine", true),
 		lockAction("unlock", "Unlock the machine", false),
 	}

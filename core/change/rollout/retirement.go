@@ -34,6 +34,7 @@ func retireAction() Action {
 		run:     (*target).retire,
 		noAgent: true, // an offline host is refused, or it could be retired by surprise weeks later
 		driver:  true,
+		relists: true,
 	}
 }
 

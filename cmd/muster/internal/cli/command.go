@@ -223,7 +223,6 @@ func (c command) execute(s *session) error {
 	}
 
 	if c.shouldWaitForHosts(s, hasSelector) && isSuccess(err) {
-		s.expected.HostLists = s.expected.HostLists || mayUnlistHosts(c.route)
 		if waitErr := s.waitForHosts(); waitErr != nil {
 			err = waitErr
 		}

@@ -386,7 +386,7 @@ func destroyMachine(s *session, op client.Op) error {
 		return err
 	}
 
-	return s.waitShownBy("muster machine list --operations", func(ctx context.Context) error {
+	err = s.waitShownBy("muster machine list --operations", func(ctx context.Context) error {
 		outcome, err := s.waitForDestruction(ctx, op.Params, before.machine.UUID)
 		if err == nil {
 			s.note("%s: %s", op.Params["host"], output.OneLine(outcome))
@@ -394,6 +394,13 @@ func destroyMachine(s *session, op client.Op) error {
 
 		return err
 	})
+	if err != nil {
+		return err
+	}
+
+	// The host leaves its host lists only now.
+	s.expectDesiredState(op)
+	return s.waitForHosts()
 }
 
 // waitForDestruction waits until the platform has destroyed the machine with an ID, and returns the outcome from the

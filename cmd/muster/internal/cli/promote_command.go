@@ -88,7 +88,6 @@ func (s *session) callTrackChange(op client.Op) error {
 		return err
 	}
 
-	s.expected.HostLists = true
 	if !s.out.IsTabular() {
 		return s.out.PrintOne(model.ToJSON(change), output.Columns("ROLLOUT", "rollout", "TITLE", "title"))
 	}

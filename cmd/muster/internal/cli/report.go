@@ -261,7 +261,7 @@ func (r *report) finish(result error) {
 		r.noteNextSteps()
 	case result != nil, r.s.rollout.HasChanges(), r.s.awaitsMachines(),
 		len(r.s.paused)+len(r.outcome.Notes)+len(r.outcome.Warnings) > 0:
-	case !slices.Contains([]string{"create", "delete", "forget", "show"}, r.s.verb):
+	case !slices.Contains([]string{"create", "delete", "destroy", "forget", "show"}, r.s.verb):
 		r.note("No host needed a change.")
 	}
 

@@ -216,10 +216,6 @@ func (s *session) callRollout(op client.Op) error {
 	}
 
 	s.namedRollout = true
-	if op.Name == "revisions.revert" || op.Name == "rollouts.revert" {
-		s.expected.HostLists = true
-	}
-
 	continuesRun := ro.Workflow != "" && (op.Name == "rollouts.retry" || op.Name == "rollouts.resume")
 	if continuesRun && s.isWaiting {
 		return s.followContinuedRun(op.Params["org"], ro)

@@ -79,7 +79,7 @@ func (s *session) expect(org string, scope model.OutcomeScope) {
 
 // expectSite makes the wait judge the part of a site that --only selects, or its hotfix.
 func (s *session) expectSite(org, site string) {
-	s.expect(org, model.OutcomeScope{Site: site, Only: s.list("only"), Environment: s.peek("hotfix"), HostLists: true})
+	s.expect(org, model.OutcomeScope{Site: site, Only: s.list("only"), Environment: s.peek("hotfix")})
 	s.expected.DriftBefore = s.repairsUntil()
 }
 
@@ -117,14 +117,6 @@ func editsHosts(op client.Op) bool {
 	return slices.Contains([]string{
 		"applications.update", "roles.update", "hosts.update", "host.applications.update",
 	}, op.Name)
-}
-
-// mayUnlistHosts reports whether a route can take hosts out of host lists. Such a host keeps its access to the readers
-// of a list until they have the new one, so the command must wait for them too.
-func mayUnlistHosts(route string) bool {
-	return slices.Contains([]string{
-		"hosts.retire", "hosts.update", "host.applications.delete", "roles.update", "roles.delete",
-	}, route)
 }
 
 // expectIfUnchanged is called after an update. If the update has changed nothing, it makes the wait check the affected
