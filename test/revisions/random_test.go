@@ -118,6 +118,7 @@ func TestRareSequencesKeepTheInvariants(t *testing.T) {
 		"a failed host recovers in another environment":             7213775511825241553,
 		"a reader enters its own list before its turn":              14677049033010175279,
 		"a turn undoes the removal that another rollout bars":       17580811814041011982,
+		"a failed host recovers after its retry was skipped":        7806311954916383343,
 	} {
 		if result := s.play(t, generate(seed, sequenceLength(seed)), map[string]int{}); result.failure != "" {
 			t.Errorf("%s: %s\n%s", name, result.failure, strings.Join(result.log, "\n"))

@@ -187,22 +187,30 @@ func (s status) correctsHolder(r state.Reader) bool {
 	return false
 }
 
-// editsSuspects reports whether s changes a suspect application on the first host that another rollout's evidence bars.
+// editsSuspects reports whether s changes a suspect application on a host that another rollout's evidence bars.
 func (s status) editsSuspects(r state.Reader, other *evidence) bool {
-	row := other.firstBarred()
-	isSameHost := func(own *model.RolloutHostRow) bool { return own.HostID == row.HostID }
-	if row == nil || !slices.ContainsFunc(s.rows, isSameHost) {
-		return false
+	isOwn := map[string]bool{}
+	for _, row := range s.rows {
+		isOwn[row.HostID] = true
 	}
 
-	next, err := s.foresee(r, row.HostID)
-	if err != nil {
-		return false
+	var suspects []string
+	for _, f := range other.failures {
+		suspects = model.Union(suspects, f.suspects)
 	}
 
-	edited := differingApplications(targetValues(r, s.OrgID, row.HostID), next.to)
-	return slices.ContainsFunc(other.failures, func(f failure) bool {
-		return slices.ContainsFunc(f.suspects, func(appID string) bool { return slices.Contains(edited, appID) })
+	return slices.ContainsFunc(other.s.in(model.RolloutPending), func(row *model.RolloutHostRow) bool {
+		if !isOwn[row.HostID] || other.verdictOn(row) != barred {
+			return false
+		}
+
+		next, err := s.foresee(r, row.HostID)
+		if err != nil {
+			return false
+		}
+
+		edited := differingApplications(targetValues(r, s.OrgID, row.HostID), next.to)
+		return slices.ContainsFunc(edited, func(appID string) bool { return slices.Contains(suspects, appID) })
 	})
 }
 
@@ -232,7 +240,10 @@ func (s status) isPastFailures(r state.Reader) bool {
 // hasNewValues reports whether a host that has recovered in a stopped rollout has since applied other values, for
 // example because its exception was removed. It vouches for them only after it has passed the rollout's checks again.
 func (s status) hasNewValues(r state.Reader, row *model.RolloutHostRow) bool {
-	if !s.StoppedBy(model.StopUntried) || row.State != model.RolloutSucceeded || row.PassedWith == "" {
+	// A retry is skipped if another rollout's change has taken over its work, and that change may have failed too.
+	hasRecovered := row.State == model.RolloutSucceeded && row.PassedWith != ""
+	wasSkipped := row.State == model.RolloutSkipped && len(row.FailedWith) > 0
+	if !s.StoppedBy(model.StopUntried) || (!hasRecovered && !wasSkipped) {
 		return false
 	}
 

@@ -467,8 +467,10 @@ func (e *evidence) barReason() string {
 		return ""
 	}
 
-	if row := e.firstBarred(); row != nil {
-		return e.hostBarReason(row)
+	for _, row := range e.s.in(model.RolloutPending) {
+		if e.verdictOn(row) == barred {
+			return e.hostBarReason(row)
+		}
 	}
 
 	for _, f := range e.failures {
@@ -478,17 +480,6 @@ func (e *evidence) barReason() string {
 	}
 
 	return ""
-}
-
-// firstBarred returns a pending host with the verdict barred, or nil.
-func (e *evidence) firstBarred() *model.RolloutHostRow {
-	for _, row := range e.s.in(model.RolloutPending) {
-		if e.verdictOn(row) == barred {
-			return row
-		}
-	}
-
-	return nil
 }
 
 // hostBarReason returns the reason why a host has the verdict barred.
