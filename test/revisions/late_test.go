@@ -230,6 +230,23 @@ func TestCorrectionThatTheSparedHostCannotTryGoesToOneHeldHost(t *testing.T) {
 	s.expectNever(bad, s.p2, s.p3)
 }
 
+func TestCorrectionForAnyHeldHostIsReleasedUntried(t *testing.T) {
+	for _, name := range []string{"p2", "p3"} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			s.stopAfterRelease()
+			s.do(set(s.p1.path(), "v", "v1"))
+
+			correction := s.do(set(prod+"/hosts/"+name, "v", "v2").with("batch=1"))
+			if !s.rollout(correction).Released {
+				t.Error("the correction and the stopped rollout wait for each other")
+			}
+
+			s.expectNever(bad, s.p2, s.p3)
+		})
+	}
+}
+
 func TestHostGetsTheReleasedStateAfter400Days(t *testing.T) {
 	const day = 24 * time.Hour
 
