@@ -170,6 +170,31 @@ func TestAdditionsThatCannotBeCombinedAreRefused(t *testing.T) {
 	}
 }
 
+func TestLinkFailsInsteadOfUsingItsDefaultOnceItsTargetIsComposed(t *testing.T) {
+	for name, edit := range map[string]request{
+		"addition":           addValue(staging, "ports", []int{2}),
+		"reference":          setValue(staging, "ports", []any{reference("v")}),
+		"role with addition": setTier(&machine{env: "Staging", name: "s1"}, "other"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			target := strings.TrimPrefix(s.s1.path(), "/") + "/settings/ports"
+			s.do(site(setValue(org, "ports", []int{1}), createRole("other", "tier=other"),
+				addValue(rolePath("other"), "ports", []int{3})))
+			s.do(putSetting(s.p1.path(), object{"key": "linked", "link": target, "value": []int{}}))
+			s.do(setTemplate("motd", "M<#list linked![] as port> ${port}</#list>"))
+			s.expectFile("motd", "M 1", s.p1)
+
+			got := s.outcomeAfter(edit)
+			if got.State != model.OutcomeFailed || !strings.Contains(got.Reasons[0].Message, "replace the link") {
+				t.Errorf("the outcome is %s: %v", got.State, got.Reasons)
+			}
+
+			s.expectFile("motd", "M 1", s.p1)
+		})
+	}
+}
+
 func TestAdditionsOfAHostShareALimit(t *testing.T) {
 	s := newShop(t)
 	owners := []string{org, staging, rolePath("base"), rolePath("web"), s.s1.path(), installation(s.s1, "motd")}

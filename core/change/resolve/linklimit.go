@@ -33,14 +33,18 @@ func linksExceedLimit(r state.Reader, settings map[string]*model.SettingRow) boo
 	return false
 }
 
-// refusesLink reports whether row, the setting that applies to key, fails with ErrLinkLimit. All links fail together,
-// so that the result doesn't depend on which keys a caller asks for.
-func (c Chain) refusesLink(key string, row *model.SettingRow) bool {
+// linkProblem returns the recorded problem of a link, or else ErrLinkLimit if row, the setting that applies to key,
+// fails with it. All links fail together, so that the result doesn't depend on which keys a caller asks for.
+func (c Chain) linkProblem(key string, row *model.SettingRow) error {
 	if c.Recorded != nil {
-		return c.Recorded.Settings[key].IsRefused
+		return c.Recorded.Settings[key].linkProblem()
 	}
 
-	return row.Kind() == model.SettingLink && c.exceedsLinkLimit != nil && c.exceedsLinkLimit()
+	if row.Kind() == model.SettingLink && c.exceedsLinkLimit != nil && c.exceedsLinkLimit() {
+		return ErrLinkLimit
+	}
+
+	return nil
 }
 
 // withAllLinks returns the chain without its limit for links. A search for secrets must not miss any.

@@ -2,6 +2,7 @@ package resolve
 
 import (
 	"encoding/json"
+	"errors"
 
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
@@ -48,7 +49,10 @@ type recordedSetting struct {
 	Stamp       string          `json:"stamp,omitempty"`
 	References  []string        `json:"references,omitempty"`
 	Schema      json.RawMessage `json:"schema,omitempty"` // only with References
-	IsRefused   bool            `json:"refused,omitempty"`
+
+	// These stand for the two problems that a link can have.
+	IsRefused         bool `json:"refused,omitempty"`
+	HasComposedTarget bool `json:"composedTarget,omitempty"`
 
 	// A value with additions has either Layers and Units, or a Problem. See the type additions.
 	Layers  []recordedLayer `json:"layers,omitempty"`
@@ -65,6 +69,17 @@ type recordedLayer struct {
 }
 
 func (s recordedSetting) hasAdditions() bool { return len(s.Layers) > 0 || s.Problem != "" }
+
+func (s recordedSetting) linkProblem() error {
+	switch {
+	case s.IsRefused:
+		return ErrLinkLimit
+	case s.HasComposedTarget:
+		return errComposedTarget
+	}
+
+	return nil
+}
 
 // separateValue is a value that is stored outside its manifest.
 type separateValue struct {
@@ -122,7 +137,9 @@ func newRecordedSetting(r state.Reader, chain Chain, active model.SecretRef, e E
 		Version:    e.Version,
 		Stamp:      e.Stamp,
 		References: e.references(),
-		IsRefused:  e.isRefused,
+
+		IsRefused:         errors.Is(e.linkProblem, ErrLinkLimit),
+		HasComposedTarget: errors.Is(e.linkProblem, errComposedTarget),
 	}
 
 	if secrecy := chain.secrecyOf(r, &e); secrecy != nil {

@@ -27,6 +27,10 @@ var (
 	errMachineTemplate = errors.New("platforms and distributions cannot read references or additions: use a link instead")
 )
 
+// errComposedTarget is the Problem of a link whose target has received references or additions since it was created.
+var errComposedTarget = errors.New("a link cannot read a setting with references or additions: " +
+	"replace the link with a reference")
+
 // composition describes an effective value that contains references or has additions.
 type composition struct {
 	keys []string // that the value refers to
@@ -49,8 +53,8 @@ func (e Effective) Pieces() []Effective {
 
 // Problem returns the reason why the link or the references of a setting have no value, or nil.
 func (e Effective) Problem() error {
-	if e.isRefused {
-		return ErrLinkLimit
+	if e.linkProblem != nil {
+		return e.linkProblem
 	}
 
 	if e.composed == nil {
@@ -201,8 +205,8 @@ func (x *composer) follow(key string) json.RawMessage {
 		target = Effective{Value: json.RawMessage("null")}
 	}
 
-	if target.isRefused {
-		x.note(ErrLinkLimit)
+	if target.linkProblem != nil {
+		x.note(target.linkProblem)
 	}
 
 	return x.valueOf(target)

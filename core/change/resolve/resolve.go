@@ -33,9 +33,9 @@ type Effective struct {
 	storedSchema json.RawMessage // the schema of that setting or parameter
 	IsWithheld   bool            // it is a secret that doesn't reach the host, so Value is masked
 
-	composed  *composition // nil unless the value contains references or has additions
-	additions *additions   // nil unless it has additions
-	isRefused bool         // it is a link without a value, because of ErrLinkLimit
+	composed    *composition // nil unless the value contains references or has additions
+	additions   *additions   // nil unless it has additions
+	linkProblem error        // why a link has no value: ErrLinkLimit or errComposedTarget
 }
 
 // Chain lists the owners whose settings apply, nearest first (contract section 4.3).
@@ -190,7 +190,9 @@ func ForDriver(r state.Reader, o model.Owner) ([]Effective, error) {
 	// Too many links must not keep anyone from stopping or destroying a machine. They share the bytes of their values.
 	chain := ListedChain(r, o).withAllLinks()
 	chain.isForDriver = true
-	return slices.DeleteFunc(chain.All(r), func(e Effective) bool { return e.IsWithheld || e.composed != nil }), nil
+	return slices.DeleteFunc(chain.All(r), func(e Effective) bool {
+		return e.IsWithheld || e.composed != nil || e.linkProblem != nil
+	}), nil
 }
 
 // KeyForDriver is like ForDriver for one key. It also reports whether the key has a value.
@@ -287,7 +289,7 @@ func (c Chain) Get(r state.Reader, key string) (Effective, bool) {
 		c.withhold(r, &effective)
 	}
 
-	return effective, ok && !effective.isRefused
+	return effective, ok && effective.linkProblem == nil
 }
 
 // lookUpKey is like Chain.Get, without regard to where the value goes. It leaves references in the value.
@@ -323,8 +325,8 @@ func lookUpKey(r state.Reader, chain Chain, key string, seen []string) (Effectiv
 		return effective, true
 	}
 
-	if chain.refusesLink(key, row) {
-		return Effective{Key: key, isRefused: true}, true
+	if problem := chain.linkProblem(key, row); problem != nil {
+		return Effective{Key: key, linkProblem: problem}, true
 	}
 
 	if chain.Recorded != nil {
@@ -332,6 +334,10 @@ func lookUpKey(r state.Reader, chain Chain, key string, seen []string) (Effectiv
 	}
 
 	effective.readSetting(r, chain.HostID, row, seen)
+	if effective.linkProblem != nil {
+		return Effective{Key: key, linkProblem: effective.linkProblem}, true
+	}
+
 	if row.Add {
 		effective.readAdditions(chain.Stack(r, key))
 		return effective, true
@@ -353,8 +359,8 @@ func lookUpKey(r state.Reader, chain Chain, key string, seen []string) (Effectiv
 	return effective, len(effective.Value) > 0
 }
 
-// readSetting fills in the value and origin of e from a setting. A link is followed, and keeps its own default if that
-// fails. A property is read from the host's machine, and leaves the value empty if it is unknown.
+// readSetting fills in the value and origin of e from a setting. A link is followed, and keeps its own default if it
+// has no target. A property is read from the host's machine, and leaves the value empty if it is unknown.
 func (e *Effective) readSetting(r state.Reader, hostID string, row *model.SettingRow, seen []string) {
 	if len(row.Schema) > 0 {
 		e.Schema = row.Schema
@@ -377,6 +383,7 @@ func (e *Effective) readSetting(r state.Reader, hostID string, row *model.Settin
 	case model.SettingLink:
 		target, ok := followLink(r, row, seen)
 		e.property = target.property
+		e.linkProblem = target.linkProblem
 		if ok {
 			e.Value = target.Value
 			e.Owner = target.Owner
@@ -431,10 +438,11 @@ func followLink(r state.Reader, row *model.SettingRow, seen []string) (Effective
 		return Effective{}, false
 	}
 
-	// References resolve on the host that reads them, and a link would evaluate them for another one.
+	// References resolve on the host that reads them, and a link would evaluate them for another one. The link's default
+	// would silently replace a value that exists.
 	target, ok := lookUpKey(r, to, key, append(slices.Clone(seen), row.Key()))
 	if ok && target.composed != nil {
-		return Effective{}, false
+		return Effective{linkProblem: errComposedTarget}, false
 	}
 
 	return target, ok
