@@ -3,8 +3,10 @@ package convergence
 import (
 	"context"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -95,7 +97,8 @@ func TestOnlyClientGainsAndLosesItsAccessWithoutAnEdit(t *testing.T) {
 	})
 
 	p.mustRun("host", "pause", "vault")
-	for _, command := range commands {
+	repeated := commands["web2"]
+	for _, command := range append(slices.Collect(maps.Values(commands)), repeated) {
 		output, status := p.muster(strings.Fields(command)...)
 		if status == 0 || !strings.Contains(output, "lacks the host list") {
 			t.Errorf("the server still accepts the key, but %q exited with status %d:\n%s", command, status, output)

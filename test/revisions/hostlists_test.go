@@ -2,6 +2,7 @@ package revisions
 
 import (
 	"encoding/json"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -168,7 +169,7 @@ func TestOutcomeWaitsForTheReadersHoweverAHostLeavesAList(t *testing.T) {
 		"move":             {"tier=member", moveHost(member, "Staging")},
 		"move action":      {"tier=member", onMember("move", object{"environment": "Staging"})},
 		"rename":           {"tier=member", request{"PUT", member.path(), object{"name": "m2"}}},
-		"forget":           {"tier=member", request{"PUT", member.path() + "/instance/_forget", nil}},
+		"forget":           {"tier=member", forget(member)},
 		"forget action":    {"tier=member", onMember("forget", object{"yes": true})},
 		"destroy action":   {"tier=member", onMember("destroy", object{"yes": true})},
 		"retire":           {"tier=member", onMember("retire", object{"yes": true, "skipCleanup": true})},
@@ -193,6 +194,51 @@ func TestOutcomeWaitsForTheReadersHoweverAHostLeavesAList(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestOutcomeWaitsForAReaderThatHasMissedAnEarlierRemoval(t *testing.T) {
+	member := &machine{env: "Prod", name: "m1"}
+	for removalName, removal := range map[string]request{
+		"label": setTier(member, "none"),
+		"site":  site(updateRole("member", "tier=none")),
+	} {
+		for _, want := range []model.OutcomeState{model.OutcomeBlocked, model.OutcomeFailed} {
+			t.Run(removalName+", "+string(want), func(t *testing.T) {
+				s, _, reader := newShopWithMember(t, "role:member")
+				if want == model.OutcomeBlocked {
+					s.setOffline(reader, true)
+				} else {
+					reader.unwritable = fileOf("lb")
+				}
+
+				s.do(removal)
+
+				// These are the scopes of a repeated edit of the host, and of the role.
+				for _, scope := range []string{"q=name:m1", "of=role:member"} {
+					if got := get[model.Outcome](s.cluster, org+"/outcome?"+scope); got.State != want {
+						t.Errorf("the outcome for %s is %+v", scope, got)
+					}
+				}
+
+				s.expectOutcome(s.do(forget(member)), want)
+			})
+		}
+	}
+}
+
+func TestDeployerOfOneHostCannotUnlistItAndWaitsForHiddenReaders(t *testing.T) {
+	s, member, reader := newShopWithMember(t, "tier=member")
+	s.join("keeper", "deployers", member.path())
+	restore := s.as("keeper")
+	if got := s.try(forget(member)); got.status != http.StatusForbidden {
+		t.Fatalf("got %d %.300s, want 403", got.status, got.body)
+	}
+
+	restore()
+	s.setOffline(reader, true)
+	id := s.do(forget(member))
+	s.as("keeper")
+	s.expectOutcome(id, model.OutcomeBlocked)
 }
 
 func TestOutcomeIgnoresListsThatItsRolloutHasNotChanged(t *testing.T) {

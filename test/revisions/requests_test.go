@@ -175,6 +175,8 @@ func moveHost(m *machine, env string) request {
 	return request{"PUT", m.path(), object{"environment": env}}
 }
 
+func forget(m *machine) request { return request{"PUT", m.path() + "/instance/_forget", nil} }
+
 // with adds query parameters to a request.
 func (r request) with(query string) request {
 	switch {

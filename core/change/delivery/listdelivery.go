@@ -72,7 +72,7 @@ func (w *write) listEnvironments(r state.Reader, ro *model.RolloutRow, diff revi
 }
 
 // Undelivered returns the host lists that have yet to be stored, or applied by a machine that reads them. isIdle
-// reports whether a host is known to have neither open nor failed changes. counts selects among the rollouts of lists.
+// reports whether a host is known to have neither open nor failed changes. counts selects the rollouts that matter.
 func (o *Roster) Undelivered(
 	isIdle func(hostID string) bool, counts func(*model.RolloutRow) bool,
 ) (deliveries []ListDelivery) {
@@ -147,10 +147,10 @@ func (o *Roster) progressOfReader(
 		return model.RolloutRunning, "its change is being planned"
 	}
 
+	// An apply delivers lists with its other edits. Once such a change has failed, nothing says whether it had a list.
 	deliversList := func(change *model.Change) bool {
-		return slices.ContainsFunc(change.Rollouts(), func(key string) bool {
-			ro, ok := state.Get[model.RolloutRow](o.r, key)
-			return ok && ro.HostList != "" && counts(ro)
+		return slices.ContainsFunc(state.GetAll[model.RolloutRow](o.r, change.Rollouts()), func(ro *model.RolloutRow) bool {
+			return counts(ro) && (ro.HostList != "" || change.Done || plan.AltersHostList(o.r, change))
 		})
 	}
 

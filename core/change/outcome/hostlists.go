@@ -2,6 +2,7 @@ package outcome
 
 import (
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -32,7 +33,7 @@ func (j *judge) judgeHostLists(selected []*host) {
 	isInTime := func(update time.Time) bool { return j.scope.HasHosts() || update.Before(deadline()) }
 
 	isIdle := func(id string) bool { return j.hosts[id] == nil || j.hosts[id].isSettled() }
-	counts := func(list *model.RolloutRow) bool { return j.mayHaveCaused(list) && isInTime(list.Created) }
+	counts := func(ro *model.RolloutRow) bool { return j.answersForListsOf(ro) && isInTime(ro.Created) }
 	lists := delivery.NewRoster(j.State, j.OrgID).Undelivered(isIdle, counts)
 	if len(lists) == 0 {
 		return
@@ -41,7 +42,7 @@ func (j *judge) judgeHostLists(selected []*host) {
 	changed := j.listEnvironments(selected)
 	isAffected := func(id string) bool {
 		h := j.hosts[id]
-		return h != nil && h.isVisible && (changed[h.Row.EnvID()] || j.isJudged(h))
+		return h != nil && (changed[h.Row.EnvID()] || (h.isVisible && j.isJudged(h)))
 	}
 
 	for _, list := range lists {
@@ -79,10 +80,16 @@ func (j *judge) listEnvironments(selected []*host) map[string]bool {
 		}
 	}
 
-	// A platform destroys a machine without a rollout.
-	for _, h := range selected {
-		if j.scope.Selector != "" && h.Summary.State == model.HostDefined {
+	// A repeated edit has no rollout, and neither has the destruction of a single machine.
+	switch {
+	case len(j.own) > 0:
+	case j.scope.Selector != "":
+		for _, h := range selected {
 			envIDs[h.Row.EnvID()] = true
+		}
+	case strings.HasPrefix(j.scope.Of, "role:"): // its former hosts may be anywhere
+		for _, env := range lookup.All[model.EnvironmentRow](j.State, j.OrgID) {
+			envIDs[env.ID] = true
 		}
 	}
 
@@ -120,14 +127,12 @@ func (j *judge) namesEnvironment(selector string, envIDs map[string]bool) bool {
 	return false
 }
 
-// mayHaveCaused reports whether the scope's change may have caused the rollout of a host list. A repeated edit has no
-// rollout of its own, and stands for the earlier one.
-func (j *judge) mayHaveCaused(list *model.RolloutRow) bool {
-	if len(j.own) == 0 {
-		return !j.isDeployment()
-	}
-
-	return slices.ContainsFunc(j.own, func(ro *model.RolloutRow) bool { return !list.Created.Before(ro.Created) })
+// answersForListsOf reports whether the scope answers for the host lists that a rollout delivers. Earlier ones count
+// too, or retiring a host that has lost its label would succeed while a reader still lists it. An apply or a promotion
+// judges earlier work through the state of its hosts instead.
+func (j *judge) answersForListsOf(ro *model.RolloutRow) bool {
+	mayHaveCaused := func(own *model.RolloutRow) bool { return !ro.Created.Before(own.Created) }
+	return !j.isDeployment() || (ro.HostList != "" && slices.ContainsFunc(j.own, mayHaveCaused))
 }
 
 // judgeReader records that a host lacks the host list in a setting.
@@ -145,6 +150,7 @@ func (j *judge) judgeReader(setting model.OwnerKeys, reader delivery.ListReader)
 
 	if !h.isVisible {
 		c.before = hiddenHost
+		c.next = "ask an administrator to run muster status"
 		j.add(c, "")
 		return
 	}

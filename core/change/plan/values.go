@@ -77,6 +77,31 @@ func (t Target) Values(r state.Reader, orgID string) HostValues {
 	return values
 }
 
+// AltersHostList reports whether an unsent configuration change brings its host new members of a host list.
+func AltersHostList(r state.Reader, change *model.Change) bool {
+	if !change.IsUnsentConfiguration() {
+		return false
+	}
+
+	from := LoadTarget(r, change.OrgID, change.From)
+	to, _ := TargetOf(r, change.HostID) // a host with such a change has a target
+	for _, entry := range to {
+		earlier, wasInstalled := from.find(entry.AppID)
+		if !wasInstalled || earlier.Manifest == entry.Manifest {
+			continue
+		}
+
+		before := state.MustDecode[manifest](r, change.OrgID, earlier.Manifest).Settings
+		for key, setting := range state.MustDecode[manifest](r, change.OrgID, entry.Manifest).Settings {
+			if old := before[key]; old.Listed && (old.Value != setting.Value || old.Content != setting.Content) {
+				return true
+			}
+		}
+	}
+
+	return false
+}
+
 // InheritedValues returns the values that a host would have without its own settings and the settings of the roles
 // with some IDs. It stores contents, so tx should be a dry run.
 func InheritedValues(tx *state.Tx, view revision.View, omittedRoles []string) (HostValues, error) {

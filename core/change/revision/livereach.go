@@ -101,6 +101,18 @@ func liveReach(tx *state.Tx, orgID string) Reach {
 		b.addEnvironments("")
 	}
 
+	// A host leaves its lists with its machine.
+	for _, change := range state.Changed[model.MachineRow](tx) {
+		if change.New != nil {
+			continue
+		}
+
+		if host, ok := state.Get[model.HostRow](tx.Before(), change.Old.HostID); ok {
+			env, _ := state.Get[model.EnvironmentRow](tx.Before(), host.EnvID()) // it has a host
+			b.addListReaders(env)
+		}
+	}
+
 	for _, name := range changedNames(tx) {
 		b.addListReaders(name.env)
 		b.addLinkReaders(name)

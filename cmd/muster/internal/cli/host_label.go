@@ -22,6 +22,10 @@ func hostLabel() command {
 			return client.Modify(s.ctx, s.cl, client.Op{Name: "hosts.show", Params: op.Params},
 				op, func(old model.Host) (any, error) {
 					labels, err := changeLabels(old.Labels, labelArguments(s))
+					if maps.Equal(labels, old.Labels) {
+						s.expectDesiredState(op) // the same labels may have failed before
+					}
+
 					return map[string]any{"labels": labels}, err
 				})
 		},

@@ -11,7 +11,7 @@ import (
 
 const retireHelp = `Take hosts out of service. The command shows its plan and asks first. Then, for each host, Muster:
 
-  1. Removes it from all host lists, and waits until the hosts that read them have been updated.
+  1. Removes it from all host lists, and waits until their reachable readers have been updated.
   2. Uninstalls all its applications, including the ones that roles assign.
   3. Revokes its agent's access and deletes the host. Its history stays in muster host timeline.
 
