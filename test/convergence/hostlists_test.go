@@ -87,6 +87,7 @@ func TestOnlyClientGainsAndLosesItsAccessWithoutAnEdit(t *testing.T) {
 		"web2": "host label web2 tier- --yes",
 		"web3": "host retire web3 --skip-cleanup --yes",
 		"web4": "machine forget web4",
+		"web5": "machine destroy web5 --yes",
 	}
 	for name := range commands {
 		p.enroll("Prod/"+name, map[string]string{"tier": "client"})

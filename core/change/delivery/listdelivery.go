@@ -46,7 +46,7 @@ func (w *write) listEnvironments(r state.Reader, ro *model.RolloutRow, diff revi
 		return hostID == "" || HasMachine(r, hostID)
 	}))
 
-	// Revisions cover neither a host's machine, nor its name and environment.
+	// Revisions cover neither a host's machine, nor its name and environment. A machine has the key of its host.
 	for _, name := range w.names {
 		old, existed := state.Get[model.HostRow](w.earlier, name.Key)
 		if !existed || !HasMachine(w.earlier, old.ID) {

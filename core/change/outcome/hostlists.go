@@ -15,7 +15,7 @@ import (
 )
 
 // listPeriod is how long after a rollout's end an update of a host list may still be its effect. Lists follow within a
-// minute, so this allows for an outage of the cluster. Without a limit, old rollouts would answer for every later update.
+// minute, so this allows for an outage of the cluster. Without a limit, old rollouts would answer for all later ones.
 const listPeriod = time.Hour
 
 // mayHaveChangedLists reports whether one of the scope's own rollouts can have changed the members of a host list.

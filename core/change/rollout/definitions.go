@@ -112,8 +112,8 @@ func actionOf(ro *model.RolloutRow) Action {
 	return actionsByName()[ro.Action.Action]
 }
 
-// MayRelist reports whether a rollout runs an action that can make its hosts enter or leave host lists. For an edit, see
-// model.RolloutRow.ListEnvironments.
+// MayRelist reports whether a rollout runs an action that can make its hosts enter or leave host lists. For an edit,
+// see model.RolloutRow.ListEnvironments.
 func MayRelist(ro *model.RolloutRow) bool {
 	return ro.Action != nil && (actionOf(ro).relists || ro.Action.Action == actionRevert)
 }
