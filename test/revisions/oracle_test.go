@@ -48,7 +48,8 @@ type revision struct {
 	isReleased     bool
 	releasedAt     int // the number of the newest revision at its release
 	isCanceled     bool
-	isWithdrawable bool            // a repair has started after it was canceled
+	isWithdrawable bool            // a repair has started after it was canceled, or see withdrawPromotions
+	wasSentAlone   bool            // a host has received it from a rollout without a promotion
 	reverts        *trackedRollout // nil unless it is a revert
 	isFromSite     bool            // an apply has written it
 	isMove         bool            // it has the rows that a host has taken along to the other track
@@ -520,7 +521,9 @@ func (o *oracle) observeTurns(t *trackedRollout) {
 	for _, m := range started {
 		o.seen["turn"]++
 		o.checkTurn(t, m, running)
+		promotes := slices.ContainsFunc(t.revisions, func(r *revision) bool { return r.route == promoted })
 		for _, r := range t.revisions {
+			r.wasSentAlone = r.wasSentAlone || !promotes
 			r.turns[m.name] = true
 		}
 	}

@@ -119,6 +119,8 @@ func TestRareSequencesKeepTheInvariants(t *testing.T) {
 		"a reader enters its own list before its turn":              14677049033010175279,
 		"a turn undoes the removal that another rollout bars":       17580811814041011982,
 		"a failed host recovers after its retry was skipped":        7806311954916383343,
+		"a queued reapply has earlier values and a due removal":     8263911245976461723,
+		"a host keeps a revision that joined a canceled promotion":  14122932916813516697,
 	} {
 		if result := s.play(t, generate(seed, sequenceLength(seed)), map[string]int{}); result.failure != "" {
 			t.Errorf("%s: %s\n%s", name, result.failure, strings.Join(result.log, "\n"))

@@ -191,7 +191,7 @@ func (o *oracle) promote(omitted int, overrides bool, w waves) string {
 
 	added := o.addRevision(rows)
 	added.route = promoted
-	added.withdraws = o.canceledPromotions()
+	o.withdrawPromotions(added)
 	o.recordWrite(added, result.rollout(), w)
 	return result.rollout()
 }
@@ -233,6 +233,20 @@ func (o *oracle) omitKeptHotfixes(rows desired, omitted, overridden []*revision)
 				delete(rows, written)
 				r.kept[written] = value
 			}
+		}
+	}
+}
+
+// withdrawPromotions makes a new promotion withdraw the canceled ones. A host that has received one of their revisions
+// before it joined a promotion may keep that revision.
+//
+// Docs: "Hosts that received it keep it until a [repair](repairs.md) or a revert."
+func (o *oracle) withdrawPromotions(added *revision) {
+	for _, r := range o.canceledPromotions() {
+		if r.wasSentAlone {
+			r.isWithdrawable = true
+		} else {
+			added.withdraws = append(added.withdraws, r)
 		}
 	}
 }

@@ -29,8 +29,13 @@ func (o *oracle) checkTasks(m *machine, steps []step) {
 
 	views := o.possibleFiles(m)
 
+	// Earlier values never excuse an uninstallation, so one of the present views must explain that.
+	mayUninstall := slices.ContainsFunc(views, func(files map[string]string) bool {
+		return !slices.ContainsFunc(steps, func(s step) bool { return s.uninstalls() && files[s.Origin.Application] != "" })
+	})
+
 	// Docs: "One that was queued before an edit runs first, with the earlier values."
-	if !slices.ContainsFunc(steps, step.uninstalls) {
+	if mayUninstall {
 		order, _ := state.Find[model.Order](o.db.Local(), model.OpenOrderOf(m.hostID))
 		views = append(views, o.queuedWith[order.ChangeID]...)
 	}
