@@ -87,6 +87,7 @@ func (j *judge) listEnvironments(selected []*host) map[string]bool {
 		for _, h := range selected {
 			envIDs[h.Row.EnvID()] = true
 		}
+
 	case strings.HasPrefix(j.scope.Of, "role:"): // its former hosts may be anywhere
 		for _, env := range lookup.All[model.EnvironmentRow](j.State, j.OrgID) {
 			envIDs[env.ID] = true
