@@ -27,11 +27,13 @@ type SiteEdit struct {
 
 // DeclareSite lets a test describe only how a site changes. If body is a request to apply a site that has a list of
 // SiteEdit in "writes", the result is the real request. It declares what the site owns in r, with those edits, and the
-// site owns whatever they delete. Any other body is returned unchanged.
+// site owns whatever they delete. With "fromExport", it also owns the settings that they change, so it adopts none. Any
+// other body is returned unchanged.
 func DeclareSite(r state.Reader, requestPath, body string) string {
 	var req struct {
 		model.SiteRequest
-		Writes *[]SiteEdit
+		Writes     *[]SiteEdit
+		FromExport bool
 	}
 
 	orgPath, _, isApply := strings.Cut(strings.Replace(requestPath, "/_compare", "/_apply", 1), "/_apply")
@@ -49,7 +51,7 @@ func DeclareSite(r state.Reader, requestPath, body string) string {
 	}
 
 	// A hotfix claims nothing, so it can declare everything.
-	d := &declaration{request: req.SiteRequest}
+	d := &declaration{request: req.SiteRequest, isFromExport: req.FromExport}
 	d.owns = func(id string) bool { return req.Hotfix != "" || lookup.SiteOf(r, org.ID, id) == req.Site }
 	top := d.read(r, org)
 	if req.Hotfix != "" {
@@ -66,8 +68,9 @@ func DeclareSite(r state.Reader, requestPath, body string) string {
 }
 
 type declaration struct {
-	request model.SiteRequest
-	owns    func(id string) bool
+	request      model.SiteRequest
+	owns         func(id string) bool
+	isFromExport bool
 }
 
 // declared is an object that a site may declare.
@@ -225,7 +228,7 @@ func (d *declaration) edit(o *declared, rest []string, edit SiteEdit) {
 	}
 }
 
-// own makes the site the owner of what it is to delete.
+// own makes the site the owner of objects and settings, as an export does.
 func (d *declaration) own(ids ...string) {
 	d.request.Exported = append(d.request.Exported, slices.DeleteFunc(ids, d.owns)...)
 }
@@ -233,14 +236,14 @@ func (d *declaration) own(ids ...string) {
 func (d *declaration) editSettings(o *declared, key string, edit SiteEdit) {
 	if settings, isBulk := edit.Body["newOrUpdatedSettings"].([]any); isBulk {
 		for _, setting := range settings {
-			o.put("settings", nameOf(setting.(map[string]any)), setting.(map[string]any))
+			d.putSetting(o, nameOf(setting.(map[string]any)), setting.(map[string]any))
 		}
 
 		return
 	}
 
-	o.put("settings", key, edit.Body)
-	switch i := slices.IndexFunc(o.stored, func(row *model.SettingRow) bool { return row.Name == key }); {
+	d.putSetting(o, key, edit.Body)
+	switch i := o.indexOfStored(key); {
 	case edit.Body != nil:
 		edit.Body["key"] = key
 	case i >= 0 && edit.Method == http.MethodGet:
@@ -248,6 +251,18 @@ func (d *declaration) editSettings(o *declared, key string, edit SiteEdit) {
 	case i >= 0:
 		d.own(o.stored[i].ID)
 	}
+}
+
+func (d *declaration) putSetting(o *declared, key string, setting map[string]any) {
+	o.put("settings", key, setting)
+	if i := o.indexOfStored(key); i >= 0 && d.isFromExport {
+		d.own(o.stored[i].ID)
+	}
+}
+
+// indexOfStored returns the index of a setting in o.stored, or -1.
+func (o *declared) indexOfStored(key string) int {
+	return slices.IndexFunc(o.stored, func(row *model.SettingRow) bool { return row.Name == key })
 }
 
 // update copies the fields of a request that creates or updates the object.

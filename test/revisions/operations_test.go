@@ -378,6 +378,11 @@ func (o *oracle) requestsFor(rows, current desired) (changed desired, requests [
 
 // attempt sends a request, and notes in the log if it is refused.
 func (o *oracle) attempt(req request) response {
+	// A site that has adopted a setting may restore it instead of deleting it. With an export, a deletion always deletes.
+	if body, ok := req.body.(object); ok && body["writes"] != nil {
+		body["fromExport"] = true
+	}
+
 	result := o.try(req)
 	o.lastResponse = result
 	if !result.isSuccess() {
