@@ -453,8 +453,9 @@ func setRolloutHeader(c *call, ids []string) {
 		c.header.Set(spec.HeaderRollout, strings.Join(ids, ","))
 	}
 
-	if len(ids) == 0 && (c.query.Has("check") || c.query.Has("soak")) {
-		c.addWarnings([]string{"this write began no rollout, so nothing is checked"})
+	onlyAltersLists := c.rollout != nil && len(c.rollout.ListEnvironments) > 0 && !c.rollout.InWaves()
+	if (len(ids) == 0 || onlyAltersLists) && (c.query.Has("check") || c.query.Has("soak")) {
+		c.addWarnings([]string{"this write changes no host directly, so nothing is checked"})
 	}
 
 	if c.rollout != nil && c.rollout.InWaves() {

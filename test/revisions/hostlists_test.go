@@ -7,8 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/sshkey"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // databaseSite returns a site in which the application client fails without a host of the role db.
@@ -239,6 +241,33 @@ func TestDeployerOfOneHostCannotUnlistItAndWaitsForHiddenReaders(t *testing.T) {
 	id := s.do(forget(member))
 	s.as("keeper")
 	s.expectOutcome(id, model.OutcomeBlocked)
+}
+
+func TestOutcomeKeepsFailingWhileItsListCannotBeUpdated(t *testing.T) {
+	s, member, _ := newShopWithMember(t, "tier=member")
+	id := s.start(setTier(member, "none"))
+
+	// The leader leaves this behind if the list's update is refused.
+	s.update(func(tx *state.Tx) error {
+		host, _ := state.Get[model.HostRow](tx, member.hostID)
+		list, _ := state.Edit[model.SettingRow](tx, model.SettingKey(host.OrgID, "peers"))
+		list.Problem = "it is too large"
+		return state.Put(tx, list)
+	})
+
+	s.expectOutcome(id, model.OutcomeFailed)
+	s.advance(24 * time.Hour)
+	s.expectOutcome(id, model.OutcomeFailed)
+}
+
+func TestEditThatOnlyAltersAListWarnsThatNothingIsChecked(t *testing.T) {
+	s, member, _ := newShopWithMember(t, "tier=member")
+	s.expectWarning(setTier(member, "none").with("check=true"), "nothing is checked")
+	s.expectWarning(setTier(member, "member").with("soak=1m"), "nothing is checked")
+
+	if got := s.try(setTier(member, "web").with("check=true")).header.Get(spec.HeaderWarning); got != "" {
+		t.Errorf("an edit that changes its host warns %q", got)
+	}
 }
 
 func TestOutcomeIgnoresListsThatItsRolloutHasNotChanged(t *testing.T) {

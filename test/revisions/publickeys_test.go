@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/sshkey"
 )
 
@@ -78,6 +79,22 @@ func TestListHasTheKeysThatMachinesHaveReceived(t *testing.T) {
 	s.expectKeys(server, s.p1, s.p2)
 
 	s.do(uninstall(s.p2, "backup"))
+	s.expectKeys(server, s.p1)
+}
+
+func TestOutcomeWaitsForTheReadersOfAKeyThatAnActionReplaces(t *testing.T) {
+	s := newShop(t)
+	server := s.addBackupServer("role:web")
+	s.do(install(s.p1, "backup"))
+	s.do(setSecret(s.p1.path(), "backup_key", sshkey.Generate()))
+	s.expectKeys(server, s.p1)
+
+	s.setOffline(server, true)
+	id := s.do(action("name:p1", "unset", object{"key": "backup_key"}))
+	s.expectOutcome(id, model.OutcomeBlocked)
+
+	s.reconnect(server)
+	s.expectOutcome(id, model.OutcomeSucceeded)
 	s.expectKeys(server, s.p1)
 }
 

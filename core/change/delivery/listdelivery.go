@@ -23,7 +23,7 @@ type ListDelivery struct {
 	Settings []model.OwnerKeys // the settings that have the list as their value
 	Members  []string          // sorted IDs of the hosts that are in the list, or are about to be
 	Readers  []ListReader      // never empty
-	IsStored bool              // the setting has the current members
+	IsDue    bool              // the setting lacks the current members, and is about to get them
 }
 
 // ListReader is a host that reads a host list, and may lack its current members.
@@ -82,7 +82,7 @@ func (o *Roster) Undelivered(
 		isStored := err == nil && bytes.Equal(model.ToJSON(current), list.value)
 		isBroken := err != nil || (!isStored && list.problem != "")
 
-		delivery := ListDelivery{Selector: list.selector, Settings: list.settings, IsStored: isStored}
+		delivery := ListDelivery{Selector: list.selector, Settings: list.settings, IsDue: !isStored && !isBroken}
 		hostIDs, appIDs := o.findReaders(list)
 		for _, id := range hostIDs {
 			reader := ListReader{HostID: id}

@@ -46,7 +46,8 @@ func (j *judge) judgeHostLists(selected []*host) {
 	}
 
 	for _, list := range lists {
-		if !list.IsStored && !isInTime(j.State.Now()) {
+		// A broken list counts at any time, because it may never have received the scope's change.
+		if list.IsDue && !isInTime(j.State.Now()) {
 			continue
 		}
 

@@ -34,7 +34,7 @@ type Action struct {
 	noAgent    bool // it waits for neither the agent nor the end of a pause
 	driver     bool // it ends when the driver has done its work
 	reversible bool // run sets the undo
-	relists    bool // it can make the host enter or leave host lists
+	relists    bool // it gives the host a machine or takes it away, which alters host lists as an edit can
 	harmless   bool // it changes no machine, so no gate applies
 	observable bool // on an observed host, it only compares the machine instead of being refused
 }
@@ -112,10 +112,16 @@ func actionOf(ro *model.RolloutRow) Action {
 	return actionsByName()[ro.Action.Action]
 }
 
-// MayRelist reports whether a rollout runs an action that can make its hosts enter or leave host lists. For an edit,
-// see model.RolloutRow.ListEnvironments.
+// MayRelist reports whether a rollout runs an action that can alter its hosts' entries in host lists. Every action that
+// edits the desired state can, because even a setting may be a listed key. For a rollout without an action, see
+// model.RolloutRow.ListEnvironments.
 func MayRelist(ro *model.RolloutRow) bool {
-	return ro.Action != nil && (actionOf(ro).relists || ro.Action.Action == actionRevert)
+	if ro.Action == nil {
+		return false
+	}
+
+	action := actionOf(ro)
+	return action.Permission == model.PermEdit || action.relists || ro.Action.Action == actionRevert
 }
 
 // operate returns the definition of an action that runs only what has been deployed to the host.
@@ -168,7 +174,6 @@ func editActions() []Action {
 		title:      "Install {application}",
 		run:        (*target).install,
 		reversible: true,
-		relists:    true,
 	}, {
 		ActionDefinition: edit("remove", "Uninstall an application", application,
 			typed(model.ArgumentBoolean, optional("purge", "also remove what was there before the application"))),
@@ -176,7 +181,6 @@ func editActions() []Action {
 		title:      "Remove {application}",
 		run:        (*target).remove,
 		reversible: true,
-		relists:    true,
 	}, {
 		ActionDefinition: edit("set", "Set a setting", key, typed(model.ArgumentJSON, required("value", "its value")),
 			optional("application", ownerHelp)),
@@ -197,7 +201,6 @@ func editActions() []Action {
 		title:      "Move to {environment}",
 		run:        (*target).move,
 		reversible: true,
-		relists:    true,
 	}, {
 		ActionDefinition: edit("label", "Set or remove labels",
 			typed(model.ArgumentJSON, required("labels", `like {"tier": "web", "old": null}`))),
@@ -205,7 +208,6 @@ func editActions() []Action {
 		title:      "Label {labels}",
 		run:        (*target).label,
 		reversible: true,
-		relists:    true,
 		noAgent:    true,
 	}}
 }
@@ -318,7 +320,6 @@ func hostActions() []Action {
 		title:            "Delete the host",
 		run:              onHost(orchestrate.DeleteHost),
 		noAgent:          true,
-		relists:          true,
 	}}
 }
 
