@@ -189,6 +189,12 @@ func (o *oracle) checkUnlisted(t *trackedRollout, m *machine, p place) {
 		return
 	}
 
+	// Docs: "A revert doesn't drain a host that has not received the reverted change."
+	isRevert := t.revisions[len(t.revisions)-1].reverts != nil
+	if isRevert && hasApplicationsOf(m, p.after) && !hasApplicationsOf(m, p.before) {
+		return
+	}
+
 	for _, reader := range o.machines {
 		_, members, isReader := strings.Cut(reader.files[fileOf("lb")], " |")
 		own, _ := o.placeIn(t, reader)
@@ -203,6 +209,14 @@ func (o *oracle) checkUnlisted(t *trackedRollout, m *machine, p place) {
 			o.violatedOrder("%s leaves the tier %s while %s still lists it", m.name, tier, reader.name)
 		}
 	}
+}
+
+// hasApplicationsOf reports whether a machine has exactly the applications that a desired state assigns to it.
+func hasApplicationsOf(m *machine, state desired) bool {
+	return !slices.ContainsFunc(appNames(), func(app string) bool {
+		_, isInstalled := m.files[fileOf(app)]
+		return isInstalled != state.hasApp(m, app)
+	})
 }
 
 // checkNeedsNoOrder checks that a revision that was released without any turn has no hosts that wait for each other.

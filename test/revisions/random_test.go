@@ -122,6 +122,7 @@ func TestRareSequencesKeepTheInvariants(t *testing.T) {
 		"a queued reapply has earlier values and a due removal":     8263911245976461723,
 		"a host keeps a revision that joined a canceled promotion":  14122932916813516697,
 		"a site changes a hand-made setting, and later deletes it":  1600534379187931498,
+		"a revert takes back a label whose change was never sent":   15319741699741976979,
 	} {
 		if result := s.play(t, generate(seed, sequenceLength(seed)), map[string]int{}); result.failure != "" {
 			t.Errorf("%s: %s\n%s", name, result.failure, strings.Join(result.log, "\n"))
