@@ -279,13 +279,31 @@ func (s status) hostWait(r state.Reader, row *model.RolloutHostRow) (reason stri
 		return delivery.ReturnReason(returns), slices.Contains(returns, s.ID)
 	}
 
-	return delivery.RoleWaitReason(r, row.HostID), s.endsRoleWait(row)
+	if reason = delivery.RoleWaitReason(r, row.HostID); reason != "" && s.isAheadOfWait(r, row.HostID) {
+		return "", false
+	}
+
+	return reason, s.endsRoleWait(row)
+}
+
+// isAheadOfWait reports whether the rollout has queued changes for a host, and all of them precede the first change
+// that waits for a role or a return. They must not wait too, because the turn that ends the wait is queued behind them.
+func (s status) isAheadOfWait(r state.Reader, hostID string) bool {
+	if s.Unreleased { // its turn would plan the waiting change again
+		return false
+	}
+
+	changes := agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(hostID)))
+	isWaiting := func(c *model.Change) bool { return c.Waits != "" || delivery.AwaitsReturn(r, c) }
+	isOwn := func(c *model.Change) bool { return slices.Contains(c.Rollouts(), s.Key()) }
+	waiting := slices.IndexFunc(changes, isWaiting)
+	return waiting > 0 && slices.ContainsFunc(changes[:waiting], isOwn) && !slices.ContainsFunc(changes[waiting:], isOwn)
 }
 
 // awaitedReturns returns the IDs of the rollouts that assign an application which a host would uninstall, either in a
 // queued change or in its turn.
 func (s status) awaitedReturns(r state.Reader, hostID string) []string {
-	if returns := delivery.AwaitedReturns(r, hostID); len(returns) > 0 {
+	if returns := delivery.AwaitedReturns(r, hostID); len(returns) > 0 && !s.isAheadOfWait(r, hostID) {
 		return returns
 	}
 
