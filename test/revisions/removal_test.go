@@ -177,6 +177,24 @@ func TestOtherWorkDoesNotSendARemovalThatIsBeingReverted(t *testing.T) {
 	}
 }
 
+func TestWorkThatIsQueuedAheadOfARevertedRemovalDoesNotWaitForTheRevert(t *testing.T) {
+	s := newShop(t)
+
+	// With a window, even an action on one host waits for its wave.
+	s.closeWindow()
+	s.openWindow()
+	s.tamper(s.p2, "motd", "edited")
+	s.do(request{"PUT", s.p2.path() + "/_pause", object{"for": "720h"}})
+	s.do(request{"PUT", s.p2.path() + "/drift/_reapply", nil})
+
+	s.do(site(assignToWeb(), setTemplate("motd", "M2")))
+	back := s.start(site(assignToWeb("web")))
+	s.do(request{"PUT", s.p2.path() + "/_resume", nil})
+	s.expectState(back, model.RolloutSucceeded)
+	s.expectKept(s.p2)
+	s.expectFile("motd", s.p1.files[fileOf("motd")], s.p2)
+}
+
 func TestApplyWithAnotherEditContinuesTheRevertThatAHostWaitsFor(t *testing.T) {
 	afterMissedRemoval(t, func(s *shop) {
 		s.failCommandOnce("install-web", apply(assignToWeb("web")).with("canary=p1"))
