@@ -26,6 +26,7 @@ type Comparison struct {
 	ids         map[string]string    // of the compared and created objects, by path
 	included    []string             // IDs of the compared objects, machines and settings
 	unclaimed   map[string]string    // paths of what the site declares and the caller may not make it own, by ID
+	forgotten   []string             // IDs of deleted objects and settings that the site's record drops
 	dependents  map[string]bool      // whether the caller may deploy to all dependents of an environment, by its ID
 	erasable    map[*Object]bool     // the hosts that the request names in Destroy
 	next        siterecord.Ownership

@@ -183,14 +183,14 @@ func (o *Object) place() (envID, hostID string) {
 // maxDeleted is how many IDs of deleted objects and settings a site's record keeps.
 const maxDeleted = 1000
 
-// forgetDeleted removes the IDs that nothing on the server has from the site's record. It waits until there are many,
-// or nothing else, because a revert can bring their objects back.
+// forgetDeleted marks the IDs that nothing on the server has for removal from the site's record. It waits until there
+// are many, or nothing else, because a revert can bring their objects back.
 func (c *Comparison) forgetDeleted(server *Tree) {
 	exists := newSet(server.ids())
 	maps.DeleteFunc(c.next.Fields, func(id string, _ model.OwnedFields) bool { return !exists[id] })
 	deleted := slices.DeleteFunc(slices.Clone(c.record.Objects), func(id string) bool { return exists[id] })
 	if len(deleted) > maxDeleted || len(deleted) == len(c.record.Objects) {
-		c.next.Lost = append(c.next.Lost, deleted...)
+		c.forgotten = deleted
 	}
 }
 
@@ -236,6 +236,14 @@ func (c *Comparison) Record(tx *state.Tx, isLast bool) (model.Site, error) {
 			if row, ok := state.Get[model.SettingRow](tx.Untracked(), key); ok && !existed {
 				c.next.Gained = append(c.next.Gained, row.ID)
 			}
+		}
+	}
+
+	// An object that the apply creates again may have its former ID.
+	gained := newSet(c.next.Gained)
+	for _, id := range c.forgotten {
+		if !gained[id] {
+			c.next.Lost = append(c.next.Lost, id)
 		}
 	}
 

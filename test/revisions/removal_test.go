@@ -294,6 +294,24 @@ func TestCanceledRemovalThatWasWaitingForAnotherRolloutNeverRuns(t *testing.T) {
 	s.expectKept(s.p1, s.p2, s.s1)
 }
 
+func TestSiteOwnsItsOnlyApplicationAfterCreatingItAgain(t *testing.T) {
+	c := newServer(t).newCluster(t)
+	create := site(createApplication(application("web")), setTemplate("web", "T1"))
+	c.do(create)
+	c.do(createRole("web", "label.tier:a", "web"))
+	m := c.enroll("Prod", "p1", model.Labels{"tier": "a"})
+	c.settle()
+
+	// The application returns with its former ID, because the offline host still has it.
+	c.setOffline(m, true)
+	c.do(assignToWeb())
+	c.do(deleteApplication("web"))
+	c.do(create)
+
+	// A site is refused if it changes an application that it doesn't own.
+	c.do(site(setTemplate("web", "T2")))
+}
+
 func TestFailedPurgeEndsWhenTheApplicationIsAssignedAgain(t *testing.T) {
 	for _, isInFlight := range []bool{false, true} {
 		t.Run(fmt.Sprint("in flight: ", isInFlight), func(t *testing.T) {
