@@ -124,6 +124,7 @@ func TestRareSequencesKeepTheInvariants(t *testing.T) {
 		"a site changes a hand-made setting, and later deletes it":  1600534379187931498,
 		"a revert takes back a label whose change was never sent":   15319741699741976979,
 		"a held action precedes a removal that awaits its return":   3542960894811048708,
+		"a health check fails because of an earlier failed removal": 4790490119689553494,
 	} {
 		if result := s.play(t, generate(seed, sequenceLength(seed)), map[string]int{}); result.failure != "" {
 			t.Errorf("%s: %s\n%s", name, result.failure, strings.Join(result.log, "\n"))

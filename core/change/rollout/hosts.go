@@ -35,7 +35,7 @@ func (w World) startHost(tx *state.Tx, ro *model.RolloutRow, decided *model.Roll
 	// If only the health check failed, the work is not repeated. Report it as done again: in a rollout with a check,
 	// EndRolloutHost then schedules the check instead of ending the host.
 	needsTurn := ro.Unreleased && (!isRetry || !s.hasTarget(tx, decided))
-	if isRetry && decided.Check == model.CheckFailed && !needsTurn {
+	if isRetry && !needsTurn && s.hasOnlyFailedCheck(tx, decided) {
 		markRunning(decided, ro)
 		return agents.EndRolloutHost(tx, decided, model.RolloutSucceeded, "")
 	}
@@ -76,6 +76,12 @@ func (w World) startHost(tx *state.Tx, ro *model.RolloutRow, decided *model.Roll
 	}
 
 	return w.startChanges(tx, ro, row)
+}
+
+// hasOnlyFailedCheck reports whether a retry has nothing to repeat on a failed host but its health check. The check may
+// also have failed because of work that an earlier rollout has left unfinished.
+func (s status) hasOnlyFailedCheck(r state.Reader, row *model.RolloutHostRow) bool {
+	return row.Check == model.CheckFailed && (s.Edit == nil || len(failedChangesOf(r, row)) == 0)
 }
 
 // retryHost starts another attempt to bring a failed host to its view.
