@@ -53,6 +53,18 @@ func (s *shop) failCommandOnce(name string, r request) string {
 // retryFailure returns the request that retries the first failed change of p1.
 func (s *shop) retryFailure() request { return request{"PUT", s.failedChange(s.p1) + "/_retry", nil} }
 
+func TestApplyFinishesTheFailedRemovalThatMakesAHealthCheckFail(t *testing.T) {
+	s := newShop(t)
+	s.do(site(set(prod, "v", sick)))
+	s.failCommandOnce("uninstall-web", site(assignToWeb(), setTemplate("motd", "M2")))
+
+	id := s.do(site(setTemplate("motd", "M3")).with("check=true&canary=p1"))
+	s.expectState(id, model.RolloutStopped)
+	s.expectFinishedBy(apply())
+	s.expectState(id, model.RolloutSucceeded)
+	s.expectFile("web", "", s.p1)
+}
+
 func TestStatusSuggestsFinishingAFailedRemoval(t *testing.T) {
 	s := newShop(t)
 	s.failCommandOnce("uninstall-web", apply(setTier(s.p1, "none")))
