@@ -854,6 +854,13 @@ func (o *oracle) checkUnsent(m *machine) {
 		delete(o.actions, m.name)
 	}
 
+	// The retry of a failed action is an action again.
+	for _, change := range open {
+		if slices.ContainsFunc(change.Retries, func(id string) bool { return o.queuedWith[id] != nil }) {
+			o.actions[m.name] = true
+		}
+	}
+
 	// Docs: "A new host installs each application in a separate change."
 	if len(open) == 0 {
 		delete(o.installing, m.name)

@@ -125,6 +125,7 @@ func TestRareSequencesKeepTheInvariants(t *testing.T) {
 		"a revert takes back a label whose change was never sent":   15319741699741976979,
 		"a held action precedes a removal that awaits its return":   3542960894811048708,
 		"a health check fails because of an earlier failed removal": 4790490119689553494,
+		"an edit is queued behind the retry of a drift repair":      3163370289750385123,
 	} {
 		if result := s.play(t, generate(seed, sequenceLength(seed)), map[string]int{}); result.failure != "" {
 			t.Errorf("%s: %s\n%s", name, result.failure, strings.Join(result.log, "\n"))
