@@ -15,7 +15,7 @@ import (
 // Values is a manifest in a form that can be compared between hosts. The zero value stands for an application that is
 // not installed. Two secrets are equal only if they come from the same write, so a comparison confirms no guess.
 type Values struct {
-	Version string // identifies the version of the application
+	Version string // identifies the application's definition; it depends on secret defaults, so never show it
 	// Settings has the settings that the application uses, by key. Hosts with different roles receive the same addition
 	// within different values, so each addition is an element of its own, and so is their result. See slotOf.
 	Settings map[string]Value
@@ -71,7 +71,7 @@ func LoadValues(r state.Reader, orgID, digest string) HostValues {
 func (t Target) Values(r state.Reader, orgID string) HostValues {
 	values := HostValues{}
 	for _, entry := range t {
-		values[entry.AppID] = state.MustDecode[manifest](r, orgID, entry.Manifest).values()
+		values[entry.AppID] = state.MustDecode[manifest](r, orgID, entry.Manifest).values(r, orgID)
 	}
 
 	return values
@@ -118,7 +118,7 @@ func InheritedValues(tx *state.Tx, view revision.View, omittedRoles []string) (H
 			return nil, err
 		}
 
-		values[installed.AppID] = m.values()
+		values[installed.AppID] = m.values(tx, chain.Application().OrgID)
 	}
 
 	return values, nil
@@ -155,9 +155,22 @@ func VariablesRead(view revision.View, appID string) freemarker.Uses {
 	return read
 }
 
-func (m *manifest) values() Values {
+// definitionOf returns a digest of what the application that is stored under a digest declares. A cancel or a revert
+// writes an earlier definition again, so the stored rows would differ in their counters.
+func definitionOf(r state.Reader, orgID, stored string) string {
+	type key struct{ orgID, stored string }
+	digest, ok := state.NodeCache(r).Get(key{orgID, stored}).(string)
+	if !ok {
+		digest = revision.DigestOf(r, recordedApplication(r, orgID, stored))
+		state.NodeCache(r).Put(key{orgID, stored}, digest, len(orgID)+len(stored)+len(digest))
+	}
+
+	return digest
+}
+
+func (m *manifest) values(r state.Reader, orgID string) Values {
 	values := Values{
-		Version:  m.App,
+		Version:  definitionOf(r, orgID, m.App),
 		Settings: map[string]Value{},
 		machine:  string(model.ToJSON([]any{m.Facts, m.Host, m.Services})),
 	}
