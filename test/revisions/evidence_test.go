@@ -194,6 +194,17 @@ func TestWhatTheFailedHostAlreadyHadDoesNotBarACorrection(t *testing.T) {
 	}
 }
 
+func TestApplicationThatACancelHasRestoredDoesNotBarACorrection(t *testing.T) {
+	s := newShop(t)
+	s.do(control(s.hold(setTemplate("web", "T2 ${v} ${w}")), "cancel"))
+	id := s.do(apply(set(prod, "v", bad)).with("canary=p1"))
+	s.do(apply(setTier(s.p1, "none")))
+
+	s.do(apply(set(prod, "v", "v2")))
+	s.expectState(s.successorOf(id), model.RolloutSucceeded)
+	s.expectFile("web", "T1 v2 w1", s.p2, s.p3)
+}
+
 func TestFailedSettingReachesOnlyOneHostThroughAnotherApplication(t *testing.T) {
 	s := newShop(t)
 	s.addCache(s.p2, s.p3)
