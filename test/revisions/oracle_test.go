@@ -132,7 +132,7 @@ type oracle struct {
 	actions    map[string]bool                // hosts that may have queued actions
 	installing map[string]bool                // new hosts that have not finished their first changes
 	sent       map[string]map[string]string   // by host, the file of each application as it was last sent
-	queuedWith map[string][]map[string]string // by ID of a change that may be an action, the possibleFiles at first
+	queuedWith map[string][]map[string]string // by ID of a change that may be an action, the possibleFiles until it is sent
 	inputs     map[*machine]inputs            // what each machine was last sent
 	lastIndex  uint64
 	seen       map[string]int // how often each kind of event has happened
@@ -873,13 +873,24 @@ func (o *oracle) checkUnsent(m *machine) {
 			unsent++
 		}
 
-		if o.actions[m.name] && o.queuedWith[change.ID] == nil {
-			o.queuedWith[change.ID] = o.possibleFiles(m)
+		if o.actions[m.name] && (change.Order == "" || o.queuedWith[change.ID] == nil) {
+			o.recordQueuedViews(m, change.ID)
 		}
 	}
 
 	if unsent > 1 && !o.actions[m.name] && !o.installing[m.name] {
 		o.violated(6, "%s has %d unsent changes", m.name, unsent)
+	}
+}
+
+// recordQueuedViews adds a host's possible views to the ones with which a change has waited. An action is planned again
+// if an edit undoes the change ahead of it, so its values may be newer than the action itself.
+func (o *oracle) recordQueuedViews(m *machine, changeID string) {
+	for _, files := range o.possibleFiles(m) {
+		isKnown := func(known map[string]string) bool { return maps.Equal(known, files) }
+		if !slices.ContainsFunc(o.queuedWith[changeID], isKnown) {
+			o.queuedWith[changeID] = append(o.queuedWith[changeID], files)
+		}
 	}
 }
 

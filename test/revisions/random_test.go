@@ -127,6 +127,7 @@ func TestRareSequencesKeepTheInvariants(t *testing.T) {
 		"a health check fails because of an earlier failed removal": 4790490119689553494,
 		"an edit is queued behind the retry of a drift repair":      3163370289750385123,
 		"a host fails after a cancel has rewritten its application": 16157485675442115204,
+		"a reapply is queued behind a removal that an edit undoes":  3794685613581064899,
 	} {
 		if result := s.play(t, generate(seed, sequenceLength(seed)), map[string]int{}); result.failure != "" {
 			t.Errorf("%s: %s\n%s", name, result.failure, strings.Join(result.log, "\n"))
