@@ -5,212 +5,23 @@ package e2e
 import (
 	"bytes"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
-	"encoding/pem"
-	"fmt"
 	"io"
-	"math/big"
 	"net"
 	"net/http"
-	"net/mail"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/test/lab/guest"
+	"github.com/muster-hq/muster/test/lab/mailserver"
 	"github.com/muster-hq/muster/test/site"
 )
-
-const mailPassword = "only-for-this-mail-server"
-
-// mailDir has the files of the mail server, in its guest.
-const mailDir = "/srv/mail"
-
-// mailHost is a guest with the mail server Exim. It accepts mail only after STARTTLS and a login, and stores it in a
-// directory.
-type mailHost struct {
-	t     *testing.T
-	guest *guest.Guest
-	dir   string // mailDir as a path on the host
-}
-
-// newMailHost boots a guest, installs Exim, and writes its configuration and certificate.
-func newMailHost(t *testing.T, n *guest.Network) *mailHost {
-	t.Helper()
-	debs := guest.NewRepo(t)
-	g := guest.Boot(t, guest.Options{Network: n})
-	debs.Fetch(t, "exim4-daemon-light")
-	debs.Use(t, g)
-	g.MustRun(t, "sh", "-ec", `systemctl mask exim4; mkdir `+mailDir+`; apt-get -q update
-		DEBIAN_FRONTEND=noninteractive apt-get -qy --no-install-recommends install exim4-daemon-light`)
-	m := &mailHost{t: t, guest: g, dir: g.Root + mailDir}
-	writeCertificate(t, m.dir, g.Address)
-	g.MustRun(t, "chown", "-R", "Debian-exim:", mailDir)
-	conf := fmt.Sprintf(`
-spool_directory = %[1]s/spool
-log_file_path = %[1]s/%%slog
-pid_file_path = %[1]s/pid
-primary_hostname = mail.example.org
-local_interfaces = %[2]s
-tls_advertise_hosts = *
-tls_certificate = %[1]s/cert.pem
-tls_privatekey = %[1]s/key.pem
-auth_advertise_hosts = ${if def:tls_in_cipher{*}}
-acl_smtp_rcpt = rcpt
-keep_environment =
-begin acl
-rcpt:
-  deny !encrypted = *
-       message = STARTTLS first
-  deny !authenticated = *
-       message = log in first
-  deny local_parts = nobody
-       message = no such user
-  accept
-begin routers
-all:
-  driver = accept
-  transport = keep
-begin transports
-keep:
-  driver = appendfile
-  directory = %[1]s/messages
-  maildir_format
-  user = Debian-exim
-  envelope_to_add
-begin authenticators
-plain:
-  driver = plaintext
-  public_name = PLAIN
-  server_prompts = :
-  server_condition = ${if and{{eq{$auth2}{muster}}{eq{$auth3}{%[3]s}}}}
-  server_set_id = $auth2
-`, mailDir, g.Address, mailPassword)
-	if err := os.WriteFile(filepath.Join(m.dir, "exim.conf"), []byte(conf), 0o644); err != nil {
-		t.Fatal(err)
-	}
-
-	return m
-}
-
-// writeCertificate writes cert.pem, a certificate for an address that is its own CA, and key.pem into a directory.
-func writeCertificate(t *testing.T, dir, address string) {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	cert := &x509.Certificate{
-		SerialNumber:          big.NewInt(1),
-		NotAfter:              time.Now().Add(time.Hour),
-		IsCA:                  true,
-		BasicConstraintsValid: true,
-		IPAddresses:           []net.IP{net.ParseIP(address)},
-		KeyUsage:              x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
-	}
-
-	der, err := x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	priv, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	for name, block := range map[string]*pem.Block{
-		"cert.pem": {Type: "CERTIFICATE", Bytes: der},
-		"key.pem":  {Type: "PRIVATE KEY", Bytes: priv},
-	} {
-		if err := os.WriteFile(filepath.Join(dir, name), pem.EncodeToMemory(block), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
-// start starts the server and waits for its greeting.
-func (m *mailHost) start() {
-	m.t.Helper()
-	m.guest.MustRun(m.t, "systemd-run", "--collect", "--unit", "mail", "exim4", "-C", mailDir+"/exim.conf", "-bdf", "-q1h")
-	err := poll.Wait(m.t.Context(), "the mail server", limit, func(context.Context) (bool, error) {
-		c, err := m.guest.Dial(m.guest.Address + ":25")
-		if err != nil {
-			return false, err
-		}
-		defer c.Close()
-
-		var b [4]byte
-		_, err = io.ReadFull(c, b[:])
-		return string(b[:]) == "220 ", err
-	})
-	if err != nil {
-		m.t.Fatalf("%v\n%s", err, m.guest.MustRun(m.t, "journalctl", "-o", "cat", "-u", "mail"))
-	}
-}
-
-func (m *mailHost) stop() { m.guest.MustRun(m.t, "systemctl", "stop", "mail") }
-
-// message is a delivered e-mail.
-type message struct {
-	header mail.Header
-	text   string
-}
-
-// messages returns the delivered messages whose text contains words.
-func (m *mailHost) messages(words string) (out []message) {
-	m.t.Helper()
-	files, _ := filepath.Glob(filepath.Join(m.dir, "messages", "new", "*"))
-	for _, f := range files {
-		b, err := os.ReadFile(f)
-		if err != nil {
-			m.t.Fatal(err)
-		}
-
-		l, err := mail.ReadMessage(bytes.NewReader(b))
-		if err != nil {
-			m.t.Fatalf("%v\n%s", err, b)
-		}
-
-		body, err := io.ReadAll(base64.NewDecoder(base64.StdEncoding, l.Body))
-		if err != nil {
-			m.t.Fatalf("%v\n%s", err, b)
-		}
-
-		if strings.Contains(string(body), words) {
-			out = append(out, message{l.Header, string(body)})
-		}
-	}
-
-	return out
-}
-
-func (m *mailHost) waitForMessage(to, words string) message {
-	m.t.Helper()
-	var got []message
-	err := poll.Wait(m.t.Context(), "a message with "+words, 2*limit, func(context.Context) (bool, error) {
-		got = slices.DeleteFunc(m.messages(words), func(l message) bool { return l.header.Get("Envelope-To") != to })
-		return len(got) > 0, nil
-	})
-	if err != nil {
-		log, _ := os.ReadFile(filepath.Join(m.dir, "mainlog"))
-		m.t.Fatalf("%v\n%s", err, log)
-	}
-
-	return got[0]
-}
 
 // TestMail lets a node send e-mail through a real mail server with STARTTLS and a login. It checks that
 // registrations and notifications are delivered, that names and addresses cannot inject headers, that no
@@ -218,12 +29,8 @@ func (m *mailHost) waitForMessage(to, words string) message {
 func TestMail(t *testing.T) {
 	t.Parallel()
 	n := guest.NewNetwork(t)
-	m := newMailHost(t, n)
-	m.start()
-	pw := filepath.Join(t.TempDir(), "smtp-password")
-	if err := os.WriteFile(pw, []byte(mailPassword+"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	m := mailserver.New(t, n)
+	m.Start()
 
 	dial := func(_ context.Context, _, address string) (net.Conn, error) { return n.Dial(address) }
 	r := mailRig{
@@ -233,11 +40,8 @@ func TestMail(t *testing.T) {
 			Debug:  true,
 			Host:   n.Address,
 			Dial:   dial,
-			Prefix: []string{"ip", "netns", "exec", n.Name, "env", "SSL_CERT_FILE=" + filepath.Join(m.dir, "cert.pem")},
-			Args: []string{
-				"--open-registration", "--smtp", "smtp://muster@" + m.guest.Address + ":25", "--smtp-from",
-				"Muster <muster@example.org>", "--smtp-password-file", pw,
-			},
+			Prefix: []string{"ip", "netns", "exec", n.Name, "env", "SSL_CERT_FILE=" + m.CertificateFile()},
+			Args:   append(m.NodeArgs(), "--open-registration"),
 		}),
 	}
 
@@ -256,7 +60,7 @@ func TestMail(t *testing.T) {
 		t.Fatalf("register: %d %s", status, text)
 	}
 
-	got := m.waitForMessage("zoe@example.org", "muster account confirm")
+	got := m.WaitForMessage("zoe@example.org", "muster account confirm")
 	r.checkHeader(got, "zoe@example.org")
 	r.confirm(got, "Zoë <x>, \"eve@example.org\"")
 
@@ -268,7 +72,7 @@ func TestMail(t *testing.T) {
 	}
 
 	r.call(client.Op{Name: "notifications.create", Params: r.params(), Body: channel}, nil)
-	m.stop()
+	m.Stop()
 	r.call(client.Op{Name: "notifications.run", Params: r.params("chan", "ops")}, nil)
 	if status, text := r.register("ben", "ben@example.org"); status != http.StatusServiceUnavailable ||
 		!strings.Contains(text, "try again") {
@@ -276,20 +80,20 @@ func TestMail(t *testing.T) {
 	}
 
 	r.waitForFailedDelivery("ops")
-	m.start()
-	asked := m.waitForMessage("ops@example.org", "this code")
+	m.Start()
+	asked := m.WaitForMessage("ops@example.org", "this code")
 	r.checkHeader(asked, "ops@example.org")
 	channel["value"] = `{"to": "ops@example.org", "codes": ["` + tokenOf(asked) + `"]}`
 	r.call(client.Op{Name: "notifications.update", Params: r.params("chan", "ops"), Body: channel}, nil)
 	r.call(client.Op{Name: "notifications.run", Params: r.params("chan", "ops")}, nil)
-	r.checkHeader(m.waitForMessage("ops@example.org", "id msg_"), "ops@example.org")
+	r.checkHeader(m.WaitForMessage("ops@example.org", "id msg_"), "ops@example.org")
 	if status, text := r.register("ben", "ben@example.org"); status != http.StatusOK {
 		t.Fatalf("register again: %d %s", status, text)
 	}
 
-	last := m.waitForMessage("ben@example.org", "muster account confirm")
+	last := m.WaitForMessage("ben@example.org", "muster account confirm")
 	r.confirm(last, "ben")
-	if n := len(m.messages("Somebody")) + len(m.messages("this code")); n != 3 || len(m.messages("Zoë")) > 0 {
+	if n := len(m.Messages("Somebody")) + len(m.Messages("this code")); n != 3 || len(m.Messages("Zoë")) > 0 {
 		t.Errorf("%d messages, expected one for each registration and one that asks for consent, without the name of the account", n)
 	}
 
@@ -304,7 +108,7 @@ func TestMail(t *testing.T) {
 	}
 
 	for _, secret := range []string{
-		mailPassword, base64.StdEncoding.EncodeToString([]byte("\x00muster\x00" + mailPassword)),
+		mailserver.Password, base64.StdEncoding.EncodeToString([]byte("\x00muster\x00" + mailserver.Password)),
 		tokenOf(got), tokenOf(last), accountPassword,
 	} {
 		if secret == "" || bytes.Contains(log, []byte(secret)) {
@@ -357,8 +161,8 @@ func (r mailRig) register(name, address string) (status int, text string) {
 
 var tokenLine = regexp.MustCompile(`(?m)^  ([A-Z2-7]+)$`)
 
-func tokenOf(l message) string {
-	if found := tokenLine.FindStringSubmatch(l.text); found != nil {
+func tokenOf(l mailserver.Message) string {
+	if found := tokenLine.FindStringSubmatch(l.Text); found != nil {
 		return found[1]
 	}
 
@@ -366,7 +170,7 @@ func tokenOf(l message) string {
 }
 
 // confirm creates the account with the token in a message.
-func (r *rig) confirm(l message, name string) {
+func (r *rig) confirm(l mailserver.Message, name string) {
 	r.t.Helper()
 	var made struct{ Username string }
 	r.call(client.Op{Name: "account.confirm", Body: map[string]string{"token": tokenOf(l)}}, &made)
@@ -377,7 +181,7 @@ func (r *rig) confirm(l message, name string) {
 
 // checkHeader checks that a message has no unexpected header fields, and was sent to the right address over
 // TLS.
-func (r *rig) checkHeader(l message, to string) {
+func (r *rig) checkHeader(l mailserver.Message, to string) {
 	r.t.Helper()
 	known := []string{
 		"From", "To", "Subject", "Date", "Mime-Version", "Content-Type",
@@ -385,15 +189,15 @@ func (r *rig) checkHeader(l message, to string) {
 		"Return-Path", "Envelope-To", "Received",
 	}
 
-	for name := range l.header {
+	for name := range l.Header {
 		if !slices.Contains(known, name) {
-			r.t.Errorf("the message has the header field %s: %q", name, l.header[name])
+			r.t.Errorf("the message has the header field %s: %q", name, l.Header[name])
 		}
 	}
 
-	if l.header.Get("To") != "<"+to+">" || l.header.Get("Envelope-To") != to ||
-		!strings.Contains(l.header.Get("Received"), "TLS") || !strings.Contains(l.header.Get("Received"), "esmtpsa") {
-		r.t.Errorf("the message to %s has the header %q", to, l.header)
+	if l.Header.Get("To") != "<"+to+">" || l.Header.Get("Envelope-To") != to ||
+		!strings.Contains(l.Header.Get("Received"), "TLS") || !strings.Contains(l.Header.Get("Received"), "esmtpsa") {
+		r.t.Errorf("the message to %s has the header %q", to, l.Header)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/lab/guest"
+	"github.com/muster-hq/muster/test/lab/mailserver"
 	"github.com/muster-hq/muster/test/pages"
 	"github.com/muster-hq/muster/test/site"
 )
@@ -154,7 +155,7 @@ func TestPrintedRabbitMQConfigurationStarts(t *testing.T) {
 	rabbittest.Need(t)
 	n := guest.NewNetwork(t)
 	dir := t.TempDir()
-	writeCertificate(t, dir, n.Address)
+	mailserver.WriteCertificate(t, dir, n.Address)
 	inNetwork := []string{"ip", "netns", "exec", n.Name}
 	replace := strings.NewReplacer("/etc/rabbitmq/ca.crt", dir+"/cert.pem", "/etc/rabbitmq/rabbit.crt",
 		dir+"/cert.pem", "/etc/rabbitmq/rabbit.key", dir+"/key.pem",
