@@ -15,7 +15,7 @@ import (
 const sessionLife = 12 * time.Hour
 
 // accountEndpoints returns the endpoints with which users manage their own account: logins, sessions, one-time codes
-// (TOTP) and registration. The keys are the names of routes.
+// (TOTP), registration and password resets. The keys are the names of routes.
 //
 // In each endpoint, "secrets" says whether the response can contain secrets, and auditsItself that the handler writes
 // its own audit record. takesCode accepts a one-time code along with the password. confirmPassword makes a caller with
@@ -38,6 +38,8 @@ func accountEndpoints() map[string]endpoint {
 					FromProvider:   user.FromProvider,
 					ProviderGroups: user.ProviderGroups,
 					ClusterIsCopy:  c.srv.cfg.IsCopy != nil && c.srv.cfg.IsCopy(),
+
+					MayCreateOrganization: mayCreateOrganization(c, r),
 				}
 
 				if session := c.caller.session; session != nil {
@@ -121,6 +123,14 @@ func accountEndpoints() map[string]endpoint {
 
 		"account.register": {body: smallBody, secrets: noSecrets, audit: auditsItself, run: register},
 		"account.confirm":  {body: smallBody, secrets: noSecrets, audit: auditsItself, run: withBody(confirmAccount)},
+
+		"account.password.forgot": {
+			body:    smallBody,
+			secrets: noSecrets,
+			audit:   auditsItself,
+			run:     withBody(requestPasswordReset),
+		},
+		"account.password.reset": {body: smallBody, secrets: noSecrets, audit: auditsItself, run: withBody(resetPassword)},
 
 		"loginkeys.rotate": {
 			clusterAdmin: true,

@@ -146,6 +146,11 @@ func (a *auditWatch) check(
 		return done && strings.HasPrefix(rec.Message, "the emergency account ")
 	})
 
+	// An appointment is recorded in the logs of both the cluster and the organization.
+	if done && route.Name == "administrators.appoint" && len(recs) == 2 {
+		recs = recs[:1]
+	}
+
 	switch {
 	case route.Name == "account.verify", route.Name == "login.oidc.callback":
 	case !writes(route):

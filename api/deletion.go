@@ -31,7 +31,7 @@ func (d *backgroundDeletion) writeOrMark(c *call, tx *state.Tx, at scope) (any, 
 		envID = at.env.ID
 	}
 
-	if !d.required && !orchestrate.DeletesInBackground(tx.Before(), at.org.ID, envID) {
+	if !d.required && !at.isOperator && !orchestrate.DeletesInBackground(tx.Before(), at.org.ID, envID) {
 		return c.endpoint.write(c, tx, at)
 	}
 
@@ -39,8 +39,35 @@ func (d *backgroundDeletion) writeOrMark(c *call, tx *state.Tx, at scope) (any, 
 	return nil, c.endpoint.markDeleted(c, tx, at)
 }
 
-func markOrganizationDeleted(_ *call, tx *state.Tx, at scope) error {
+func deleteOrganization(c *call, tx *state.Tx, at scope) (any, error) {
+	// A dry run lists the deleted rows, which an operator may not see.
+	if at.isOperator {
+		return nil, markOrganizationDeleted(c, tx, at)
+	}
+
+	if err := checkMayAbandonMachines(c, tx, at); err != nil {
+		return nil, err
+	}
+
+	return nil, orchestrate.DeleteOrganization(tx, at.org.ID)
+}
+
+func markOrganizationDeleted(c *call, tx *state.Tx, at scope) error {
+	if err := checkMayAbandonMachines(c, tx, at); err != nil {
+		return err
+	}
+
 	return orchestrate.MarkOrganizationDeleted(tx, at.org.ID)
+}
+
+// checkMayAbandonMachines returns a Conflict error if an organization has machines that would keep running, and perhaps
+// costing money, without the caller having chosen that. In a suspended organization, nobody could destroy them first.
+func checkMayAbandonMachines(c *call, tx *state.Tx, at scope) error {
+	if c.flag("keep_machines", false) || at.org.Suspended != nil {
+		return nil
+	}
+
+	return orchestrate.CheckOrganizationHasNoMachines(tx, at.org)
 }
 
 func markEnvironmentDeleted(_ *call, tx *state.Tx, at scope) error {

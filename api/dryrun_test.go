@@ -37,8 +37,8 @@ var tried = map[string]string{
 	"inventory.runs.create":  `{"command": "ps", "q": "name:web1"}`,
 	"inventory.designs.load": `{"designs": [{"name": "other", "views": {"all": {"map": "doc => emit(1)"}}}]}`,
 	"purchased.create":       `{"published": "node-exporter"}`, "purchased.update": `{"forceUpdate": true}`,
-	"suspensions.set": `{"reason": "tried"}`,
-	"roles.create":    `{"name": "other", "q": "web*"}`, "host.instance.properties.set": `[{"key": "rack", "value": "7"}]`,
+	"suspensions.set": `{"reason": "tried"}`, "administrators.appoint": `{"username": "t"}`,
+	"roles.create": `{"name": "other", "q": "web*"}`, "host.instance.properties.set": `[{"key": "rack", "value": "7"}]`,
 	"workflows.create":     `{"name": "other", "hosts": "name:web1", "steps": ["reapply"], "schedule": "daily"}`,
 	"jobs.create":          `{"name": "other", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`,
 	"organizations.create": `{"name": "other"}`, "groups.update": `{"users": [{"username": "new"}]}`,
@@ -219,7 +219,7 @@ func (s *site) tryWith(r spec.Route, query string) answer {
 		pattern = strings.Replace(pattern, "{name}", "t", 1)
 	}
 
-	if strings.HasPrefix(pattern, "/quotas/") || strings.HasPrefix(pattern, "/suspensions/") {
+	if slices.Contains([]string{"/quotas/{name}", "/suspensions/{name}", "/administrators/{name}"}, pattern) {
 		pattern = strings.Replace(pattern, "{name}", "acme", 1)
 	}
 

@@ -26,6 +26,8 @@ type endpoint struct {
 	// parentNeed, if set, is also required at the object's parent, where a clone is created.
 	parentNeed   model.Permission
 	clusterAdmin bool // only cluster administrators may use the endpoint
+	// ordinaryUsers, if set, opens a clusterAdmin endpoint to all users if it returns nil for the server's configuration.
+	ordinaryUsers func(cfg *Config) error
 
 	body    bodyKind
 	secrets secrecy // whether responses can have secrets; required
@@ -48,6 +50,8 @@ type endpoint struct {
 
 	// whileSuspended makes the endpoint work in a suspended organization, for cluster administrators or with a secret URL.
 	whileSuspended bool
+	// exports makes the endpoint work for the administrators of a suspended organization, who may take their data along.
+	exports bool
 
 	// read computes the response from one view of the state.
 	read readFunc

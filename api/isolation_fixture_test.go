@@ -66,8 +66,42 @@ type twoOrganizations struct {
 
 func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	t.Helper()
+	return newTwoOrganizationsWith(t, func(*api.Config) {}, func(s *site) {
+		s.play([]exchange{{"POST", "/organizations/", `{"name": "rival"}`, 201, ""}})
+	})
+}
+
+// newTwoOrganizationsWithStranger is like newTwoOrganizations, but someone who has registered creates rival.
+func newTwoOrganizationsWithStranger(t testing.TB) *twoOrganizations {
+	t.Helper()
+	mailer := &fakeMailer{}
+	configure := func(c *api.Config) {
+		hosting(mailer, 1)(c)
+		c.UserOrganizations.Quota = model.DefaultUserQuota()
+		c.UserOrganizations.Quota.RequestsPerSecond = 1e6 // tests over all routes send thousands
+	}
+
+	var stranger loginSession
+	w := newTwoOrganizationsWith(t, configure, func(s *site) {
+		stranger = s.signUp(mailer, "stranger")
+		stranger.expect(201, "", "POST", "/organizations/", `{"name": "rival"}`)
+
+		// The cluster administrator fills the organization with objects.
+		stranger.expect(200, "", "PUT", "/organizations/rival/groups/admin",
+			`{"users": [{"username": "stranger"}, {"username": "admin"}]}`)
+		s.play([]exchange{{"PUT", "/account/invitations/rival/_accept", "", 200, ""}})
+	})
+
+	w.callers = []testCaller{{role: "a self-registered user", headers: stranger.headers, org: "rival"}}
+	w.exhaustive = true
+	w.settle(w.callers)
+	return w
+}
+
+func newTwoOrganizationsWith(t testing.TB, configure func(*api.Config), createRival func(*site)) *twoOrganizations {
+	t.Helper()
 	s := newSite(t, func(c *api.Config) { c.Log = newLog() }, withConsoles, withSessions(t),
-		withAgents(&fakeAgents{files: map[string]string{"/etc/motd": "hello"}}))
+		withAgents(&fakeAgents{files: map[string]string{"/etc/motd": "hello"}}), configure)
 	w := &twoOrganizations{site: s, handler: s.server.Config.Handler}
 	w.ours = names{
 		"org":          "rival",
@@ -167,6 +201,7 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	maps.Copy(w.acme, s.seedRuns())
 	w.acme["request"] = s.seedRequest()
 	w.ours["request"] = "-"
+	createRival(s)
 	w.seedRival()
 	maps.Copy(w.acme, s.seedInventory())
 	maps.Copy(w.acme, s.seedSession())
@@ -248,13 +283,12 @@ func (s *site) seedRoutes(org, env, host, app string) {
 	})
 }
 
-// seedRival creates the other organization, with different names.
+// seedRival fills the other organization with objects that have different names.
 func (w *twoOrganizations) seedRival() {
 	w.t.Helper()
 	o := "/organizations/rival"
 	h := o + "/environments/Lab/hosts/box1"
 	w.play([]exchange{
-		{"POST", "/organizations/", `{"name": "rival"}`, 201, ""},
 		{"POST", o + "/environments/", `{"name": "Lab"}`, 201, ""},
 		{"POST", o + "/platforms/",
 			`{"name": "mill", "driver": {"className": "x"}, "files": [{"name": "own file"}]}`, 201, ""},

@@ -211,6 +211,11 @@ func TestOrganizationsAreIsolated(t *testing.T) {
 	newTwoOrganizations(t).tryIsolation(t)
 }
 
+func TestOrganizationsAreIsolatedFromSelfRegisteredUsers(t *testing.T) {
+	longSequence(t)
+	newTwoOrganizationsWithStranger(t).tryIsolation(t)
+}
+
 func (w *twoOrganizations) tryIsolation(t *testing.T) {
 	t.Run("what is asked for exists", w.exists)
 	t.Run("every route as every caller", w.everyRoute)

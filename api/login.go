@@ -16,9 +16,10 @@ type Login struct {
 	Proxies auth.Proxies
 	// Register lets anybody create an account.
 	Register bool
-	// Mail sends the token that confirms a registration; nil writes it to the log.
+	// Mail sends the tokens that confirm a registration or reset a password. If it is nil, the first kind is written to
+	// the log, and passwords cannot be reset.
 	Mail Mailer
-	// PublicURL is this server's public address without a final slash, like https://muster.example.org; "" if unknown.
+	// PublicURL is the API's public address without a final slash, like https://muster.example.org/api; "" if unknown.
 	PublicURL string
 	// TLS says that clients use TLS, if PublicURL does not show it.
 	TLS bool
@@ -29,6 +30,13 @@ type Login struct {
 	// OIDCRegister creates accounts for people who log in at the provider and have none.
 	OIDCRegister bool
 }
+
+// canResetPasswords reports whether a link can be emailed. A link must never be built from a request's Host header,
+// because the sender could then have the token delivered to their own server.
+func (l Login) canResetPasswords() bool { return l.Mail != nil && l.PublicURL != "" }
+
+// webURL returns the address of the web interface without a final slash, or "" if it is unknown.
+func (l Login) webURL() string { return strings.TrimSuffix(l.PublicURL, "/api") }
 
 // Mailer sends mail. It must be safe for concurrent use.
 type Mailer interface {

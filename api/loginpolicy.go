@@ -132,7 +132,7 @@ func (c *call) requireRecentLogin(orgIDs ...string) error {
 
 // policyID returns the ID that selects the login policy of a scope.
 func (at scope) policyID() string {
-	if at.org == nil {
+	if at.org == nil || at.isOperator {
 		return ""
 	}
 

@@ -323,15 +323,32 @@ func scopeMiddleware(g *gin.Context) {
 	}
 }
 
+// checkClusterAdmin returns a Forbidden error if the route is for cluster administrators, and the caller is neither one
+// nor exempt.
+func checkClusterAdmin(c *call) error {
+	switch {
+	case !c.endpoint.clusterAdmin || c.caller.isAdmin():
+		return nil
+	case c.caller.adminRefusal != nil:
+		return c.caller.adminRefusal
+	case c.endpoint.ordinaryUsers != nil && c.caller.user != nil:
+		return c.endpoint.ordinaryUsers(&c.srv.cfg)
+	}
+
+	return model.Errorf(model.Forbidden, "only a cluster administrator may do this")
+}
+
 // authorizeCall returns an error unless the caller may use the route.
 func authorizeCall(c *call) (err error) {
-	switch {
-	case !c.route.Built():
+	if !c.route.Built() {
 		return notImplemented(c.route)
-	case c.endpoint.clusterAdmin && c.caller.adminRefusal != nil:
-		return c.caller.adminRefusal
-	case c.endpoint.clusterAdmin && !c.caller.isAdmin():
-		return model.Errorf(model.Forbidden, "only a cluster administrator may do this")
+	}
+
+	if err := checkClusterAdmin(c); err != nil {
+		return err
+	}
+
+	switch {
 	case c.isDryRun:
 		c.view, err = authorizeDryRun(c)
 	case c.endpoint.read != nil:

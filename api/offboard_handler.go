@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/core/record/notify"
+	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/core/tenant/offboard"
 	"github.com/muster-hq/muster/fsm/model"
@@ -105,6 +106,10 @@ func checkMayTransfer(c *call) error {
 func deleteUser(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 	if user.ID == c.caller.user.ID {
 		return nil, model.Errorf(model.Conflict, "you cannot delete yourself: let another administrator do it")
+	}
+
+	if err := access.CheckNotLastAdministrator(tx, user); err != nil {
+		return nil, err
 	}
 
 	tx.AllowLarge()

@@ -15,19 +15,13 @@ func organizationEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"organizations.list": reading(model.PermVisit, marksSecrets, listOrganizations),
 		"organizations.create": {
-			need:         model.PermVisit,
-			clusterAdmin: true,
-			body:         objectBody,
-			secrets:      marksSecrets,
-			creates:      true,
-			write: withBody(func(c *call, tx *state.Tx, _ scope, doc model.Organization) (any, error) {
-				row, err := orchestrate.CreateOrganization(tx, doc, c.caller.user.ID, c.flag("populate", false))
-				if err != nil {
-					return nil, err
-				}
-
-				return document.Organization(tx, row, c.showOptions(model.AllPermissions)), nil
-			}),
+			need:          model.PermVisit,
+			clusterAdmin:  true,
+			ordinaryUsers: func(cfg *Config) error { return cfg.UserOrganizations.CheckEnabled() },
+			body:          objectBody,
+			secrets:       marksSecrets,
+			creates:       true,
+			write:         withBody(createOrganization),
 		},
 		"organizations.show": {
 			need:           model.PermVisit,
@@ -65,11 +59,10 @@ func organizationEndpoints() map[string]endpoint {
 			need:           model.PermAdmin,
 			secrets:        noSecrets,
 			clusterLog:     true,
+			overQuota:      true,
 			whileSuspended: true,
 			markDeleted:    markOrganizationDeleted,
-			write: func(_ *call, tx *state.Tx, at scope) (any, error) {
-				return nil, orchestrate.DeleteOrganization(tx, at.org.ID)
-			},
+			write:          deleteOrganization,
 		},
 		// This replaces the secret key in the organization's access credentials.
 		"access.set": acting(model.PermAdmin, holdsSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
@@ -93,15 +86,38 @@ func organizationEndpoints() map[string]endpoint {
 	}
 }
 
+// mayCreateOrganization reports whether the user who sent a request may create another organization.
+func mayCreateOrganization(c *call, r state.Reader) bool {
+	if c.caller.user.Admin {
+		return c.caller.isAdmin()
+	}
+
+	return c.srv.cfg.UserOrganizations.CheckUser(r, c.caller.user.ID) == nil
+}
+
+func createOrganization(c *call, tx *state.Tx, _ scope, doc model.Organization) (any, error) {
+	create := c.srv.cfg.UserOrganizations.Create
+	if c.caller.isAdmin() {
+		create = orchestrate.CreateOrganization
+	}
+
+	row, err := create(tx, doc, c.caller.user.ID, c.flag("populate", false))
+	if err != nil {
+		return nil, err
+	}
+
+	return document.Organization(tx, row, c.showOptions(model.AllPermissions)), nil
+}
+
 func showOrganization(c *call, r state.Reader, at scope) (any, error) {
 	return organizationDoc(c, r, at.org), nil
 }
 
 // organizationDoc returns an organization's document as the caller may see it. Only its administrators see the access
 // credentials and all environments. A caller whose groups are all at inner levels sees little more than the name, and
-// so does everyone while the organization is suspended.
+// so does everyone while the organization is suspended, except in an export.
 func organizationDoc(c *call, r state.Reader, row *model.OrganizationRow) model.Organization {
-	if row.Suspended != nil {
+	if row.Suspended != nil && !c.endpoint.exports {
 		return model.Organization{
 			UUID:         row.ID,
 			Version:      row.Version,

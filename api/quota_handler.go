@@ -70,11 +70,11 @@ func quotaEndpoints() map[string]endpoint {
 			secrets:      noSecrets,
 			write: func(c *call, tx *state.Tx, _ scope) (any, error) {
 				org, err := lookup.OrganizationByName(tx, c.params["name"])
-				if err == nil {
-					orchestrate.ResetQuota(tx, org.ID)
+				if err != nil {
+					return nil, err
 				}
 
-				return nil, err
+				return nil, c.srv.cfg.UserOrganizations.ResetQuota(tx, org)
 			},
 		},
 	}

@@ -1,7 +1,9 @@
 package api
 
 import (
+	"fmt"
 	"net/mail"
+	"time"
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/record/notify"
@@ -56,6 +58,10 @@ func register(c *call, _ *state.View, _ scope) (any, error) {
 			return err
 		}
 
+		if err := countRegistrationMail(c, tx, doc.Email); err != nil {
+			return err
+		}
+
 		// The empty organization id selects the cluster's audit log.
 		return notify.Audit(tx, "", c.record(scope{}, "users/"+doc.Username))
 	})
@@ -64,6 +70,23 @@ func register(c *call, _ *state.View, _ scope) (any, error) {
 	}
 
 	return done{true}, sendToken(c, user, token, isTaken)
+}
+
+// countRegistrationMail returns an Unavailable error if strangers have caused too much email today.
+func countRegistrationMail(c *call, tx *state.Tx, recipient string) error {
+	if c.srv.cfg.Login.Mail == nil {
+		return nil
+	}
+
+	ok, err := notify.CountUnsolicited(tx, limits.Network(c.address), recipient)
+	if err != nil || ok {
+		return err
+	}
+
+	refusal := model.Errorf(model.Unavailable, "too many confirmation emails were requested today: "+
+		"use one that you have already received, or try again tomorrow")
+	refusal.RetryAfter = time.Hour
+	return refusal
 }
 
 // sendToken emails the token that confirms a registration, or logs it if there is no mailer. If the username is taken,
@@ -79,21 +102,29 @@ func sendToken(c *call, user model.User, token string, taken bool) error {
 		return nil
 	}
 
-	text := "Somebody, probably you, asked for an account of Muster" + atURL(login.PublicURL) + ".\n\n" +
-		"To confirm it within " + account.RegistrationLife.String() +
-		", run \"muster account confirm\" and type this token:\n\n  " + token + "\n\n" +
-		"If it was not you, do nothing: there will be no such account.\n"
+	text := "Somebody, probably you, asked for a Muster account" + atURL(login.webURL()) + ".\n\n"
 	if taken {
-		text = "Somebody, probably you, asked for an account of Muster" + atURL(login.PublicURL) + ".\n\n" +
-			"The name that you chose is taken already: log in if it is yours, or register under another one.\n"
+		text += "The name that you chose is taken already: log in if it is yours, or register under another one.\n"
+	} else {
+		text += confirmationSteps(login, token) + "If it was not you, do nothing: there will be no such account.\n"
 	}
 
-	if err := login.Mail.Send(c.req.Context(), user.Email, "Your account of Muster", text); err != nil {
+	if err := login.Mail.Send(c.req.Context(), user.Email, "Your Muster account", text); err != nil {
 		c.srv.cfg.Log.Error("the mail of a registration was not sent", "error", err)
 		return model.Errorf(model.Unavailable, "the mail with the confirmation could not be sent: try again later")
 	}
 
 	return nil
+}
+
+// confirmationSteps returns the paragraphs of an email that explain how to confirm a registration.
+func confirmationSteps(login Login, token string) string {
+	steps := fmt.Sprintf("To confirm it within %.0f hours, ", account.RegistrationLife.Hours())
+	if login.PublicURL != "" {
+		steps += "open this link:\n\n  " + login.webURL() + "/confirm#token=" + token + "\n\nOr "
+	}
+
+	return steps + "run \"muster account confirm\" and type this token:\n\n  " + token + "\n\n"
 }
 
 func atURL(url string) string {

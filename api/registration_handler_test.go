@@ -42,6 +42,12 @@ func (p *fakeMailer) last() string {
 	return p.letters[len(p.letters)-1]
 }
 
+func (p *fakeMailer) count() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.letters)
+}
+
 const anna = `{"username": "anna", "password": "anna-password", "fullname": "Anna", "email": "anna@example.org", "admin": true}`
 
 func TestRegistrationByMail(t *testing.T) {

@@ -21,6 +21,10 @@ type scope struct {
 	permissions model.Permissions
 	owner       model.Owner   // the object whose settings and groups the route concerns
 	grants      access.Grants // the caller's permissions throughout the organization
+
+	// isOperator is set for a cluster administrator who acts on a suspended organization from outside. That needs no
+	// membership, and gives no access to anything in the organization.
+	isOperator bool
 }
 
 // organizations returns the organizations in which the caller has a group, by name. It omits those whose login
@@ -62,6 +66,14 @@ func (c *call) scope(r state.Reader) (at scope, err error) {
 	}
 
 	at.org, err = lookup.OrganizationByName(r, name)
+
+	// The organization's login policy and rate limits don't apply to an operator, or it could use them to resist its
+	// deletion.
+	mayOperate := c.endpoint.whileSuspended && c.caller.isAdmin()
+	if err == nil && mayOperate && at.org.Suspended != nil {
+		return scope{org: at.org, owner: lookup.OwnerOf(at.org), isOperator: true}, nil
+	}
+
 	if err == nil {
 		at.grants = c.grantsIn(r, at.org.ID)
 
@@ -70,7 +82,12 @@ func (c *call) scope(r state.Reader) (at scope, err error) {
 		at.owner = lookup.OwnerOf(at.org)
 	}
 
-	if err := checkVisible(err, at.permissions, "there is no organization %q", name); err != nil {
+	missing := "there is no organization %q"
+	if mayOperate && !c.isRead() {
+		missing += " with you as a member: to delete someone else's organization, run muster org suspend first"
+	}
+
+	if err := checkVisible(err, at.permissions, missing, name); err != nil {
 		return scope{}, err
 	}
 
@@ -82,7 +99,7 @@ func (c *call) scope(r state.Reader) (at scope, err error) {
 		return at, err
 	}
 
-	if err := checkNotSuspended(c, at.org); err != nil {
+	if err := checkNotSuspended(c, at); err != nil {
 		return at, err
 	}
 

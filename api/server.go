@@ -134,6 +134,11 @@ type Config struct {
 
 	// Hooks runs webhooks for callers; nil: the route returns 503.
 	Hooks Hooks
+	// PublicHooks replaces Hooks for user organizations. It must refuse private addresses.
+	PublicHooks Hooks
+
+	// UserOrganizations lets ordinary users create organizations.
+	UserOrganizations orchestrate.UserOrganizations
 
 	// Agents asks the agents of machines; nil: the routes return 501.
 	Agents Agents
@@ -171,6 +176,7 @@ type Server struct {
 	guard     *auth.Guard
 	uses      *recentIDs    // uses of keys and sessions that were stored
 	useSlots  chan struct{} // limits concurrent writes of uses
+	mailSlots chan struct{} // limits the password resets that are in progress in the background
 	secrets   *recentIDs    // reads of secrets that were recorded
 	refusals  refusalCounts
 	cross     *http.CrossOriginProtection
@@ -199,6 +205,7 @@ func New(cfg Config) (*Server, error) {
 
 	cfg.Timeout = cmp.Or(cfg.Timeout, 30*time.Second)
 	cfg.Root = cmp.Or(cfg.Root, "/api")
+	cfg.UserOrganizations.Quota = cmp.Or(cfg.UserOrganizations.Quota, model.DefaultUserQuota())
 	cfg.Fleet = cmp.Or(cfg.Fleet, &fleet.Index{})
 	cfg.MaxBody = cmp.Or(cfg.MaxBody, 1<<20)
 	cfg.MaxContent = cmp.Or(cfg.MaxContent, 8<<20)
@@ -214,6 +221,7 @@ func New(cfg Config) (*Server, error) {
 		shares:    newShares(cfg.Limits),
 		uses:      newRecentIDs(),
 		useSlots:  make(chan struct{}, 2),
+		mailSlots: make(chan struct{}, maxPendingResets),
 		secrets:   newRecentIDs(),
 	}
 

@@ -22,9 +22,10 @@ func showLoginMethods(c *call, _ *state.View, _ scope) (any, error) {
 	}
 
 	return spec.LoginMethods{
-		Registration: c.srv.cfg.Login.Register,
-		OIDC:         c.srv.cfg.Login.OIDCName,
-		Session:      user != nil,
+		Registration:  c.srv.cfg.Login.Register,
+		PasswordReset: c.srv.cfg.Login.canResetPasswords(),
+		OIDC:          c.srv.cfg.Login.OIDCName,
+		Session:       user != nil,
 	}, nil
 }
 

@@ -35,7 +35,7 @@ func siteEndpoints() map[string]endpoint {
 			audit:   changesNothing,
 			run:     withBody(showSiteComparison),
 		},
-		"sites.export": reading(model.PermView, marksSecrets, exportSite),
+		"sites.export": {need: model.PermView, secrets: marksSecrets, exports: true, read: exportSite},
 		"sites.list": reading(model.PermView, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 			var docs []model.Site
 			for _, row := range state.List[model.SiteRow](r, model.ObjectsOf(at.org.ID)) {

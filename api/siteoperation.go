@@ -33,6 +33,7 @@ func operationCall(c *call, op site.Operation) *call {
 	sub.outcome = outcome{writer: c.writer, header: c.header, chargedOrgID: c.chargedOrgID}
 	sub.route = routesByName()[[2]string{op.Route, op.Level}]
 	sub.endpoint = c.srv.endpoints[op.Route].forRequest()
+	sub.endpoint.exports = c.endpoint.exports
 	sub.params = op.Params
 	sub.query = url.Values{op.Flag: {"true"}}
 	sub.body = op.Body

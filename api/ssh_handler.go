@@ -152,7 +152,7 @@ func checkMayUseHost(c *call, r state.Reader, orgID, hostID string) error {
 		return err
 	}
 
-	if err := checkNotSuspended(c, at.org); err != nil {
+	if err := checkNotSuspended(c, at); err != nil {
 		return err
 	}
 

@@ -13,6 +13,9 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/core/record/notify"
+	"github.com/muster-hq/muster/core/tenant/access"
+	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/core/tenant/usage"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -21,8 +24,8 @@ import (
 // defaultUsageDays is the length in days of a usage period whose first day is not specified.
 const defaultUsageDays = 31
 
-// tenantEndpoints returns the endpoints with which cluster administrators suspend and resume organizations, and those
-// that report usage.
+// tenantEndpoints returns the endpoints with which cluster administrators suspend, resume and rescue organizations, and
+// those that report usage.
 func tenantEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"suspensions.set": {
@@ -45,6 +48,13 @@ func tenantEndpoints() map[string]endpoint {
 				c.summary = "resumed organization " + org.Name
 				return nil, orchestrate.Resume(tx, org)
 			},
+		},
+		"administrators.appoint": {
+			clusterAdmin: true,
+			body:         smallBody,
+			secrets:      noSecrets,
+			overQuota:    true,
+			write:        withBody(appointAdministrator),
 		},
 		"usage.list": {
 			clusterAdmin: true,
@@ -70,10 +80,37 @@ func suspend(c *call, tx *state.Tx, _ scope, doc model.Suspension) (any, error) 
 	return orchestrate.Suspend(tx, o, doc.Reason)
 }
 
-// checkNotSuspended returns Forbidden with the reason if an organization is suspended. Call it only for callers who may
-// see the organization.
-func checkNotSuspended(c *call, o *model.OrganizationRow) error {
-	if o.Suspended == nil || (c.endpoint.whileSuspended && c.caller.isAdmin()) {
+// appointAdministrator gives an organization without administrators a new one. It is audited in the organization's log
+// as well as the cluster's, because it lets someone in whom the organization has not chosen.
+func appointAdministrator(c *call, tx *state.Tx, _ scope, doc spec.Appointment) (any, error) {
+	org, err := lookup.OrganizationByName(tx, c.params["name"])
+	if err != nil {
+		return nil, err
+	}
+
+	user, err := account.UserByName(tx, doc.Username)
+	if err != nil {
+		return nil, err
+	}
+
+	if err := access.AppointAdministrator(tx, org, user); err != nil {
+		return nil, err
+	}
+
+	c.summary = "appointed " + user.Username + " as administrator of organization " + org.Name
+	return done{true}, notify.Audit(tx, org.ID, c.record(scope{}, "organizations/"+org.Name+"/groups/admin"))
+}
+
+// checkNotSuspended returns Forbidden with the reason if an organization is suspended, unless one of its administrators
+// is exporting it. Call it only for callers who may see the organization.
+func checkNotSuspended(c *call, at scope) error {
+	o := at.org
+	if o.Suspended == nil {
+		return nil
+	}
+
+	// API keys stay locked out, because a leaked key may be the reason for the suspension.
+	if c.endpoint.exports && c.caller.user != nil && at.grants.At("", "").Has(model.PermAdmin) {
 		return nil
 	}
 
@@ -96,8 +133,16 @@ func isSuspended(err error) bool { return errors.As(err, new(suspendedError)) }
 // suspensions returns the suspended organizations in which the caller is a member.
 func (c caller) suspensions(r state.Reader) (all []model.SuspendedOrganization) {
 	for _, o := range c.organizations(r) {
-		if o.Suspended != nil && c.grantsOf(r, o.ID).At("", "").Has(model.PermVisit) {
-			all = append(all, model.SuspendedOrganization{Organization: o.Name, Suspension: *o.Suspended})
+		if o.Suspended == nil {
+			continue
+		}
+
+		if permissions := c.grantsOf(r, o.ID).At("", ""); permissions.Has(model.PermVisit) {
+			all = append(all, model.SuspendedOrganization{
+				Organization: o.Name,
+				MayExport:    permissions.Has(model.PermAdmin),
+				Suspension:   *o.Suspended,
+			})
 		}
 	}
 

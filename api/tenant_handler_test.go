@@ -65,6 +65,10 @@ func TestEveryRouteOfASuspendedOrganizationIsRefused(t *testing.T) {
 
 		path := spec.Path(r.Pattern, values)
 		for _, p := range members {
+			if r.Name == "sites.export" && p.role == "user" {
+				continue // see TestAdministratorsOfASuspendedOrganizationCanExportIt
+			}
+
 			if a := w.askRoute(p, r, path); !refusedWithReason(a.Code, a.Body.String()) {
 				t.Errorf("%s %s as %s: %d %s", r.Method, path, p.role, a.Code, a.Body)
 			}
@@ -103,6 +107,7 @@ func TestEveryRouteOfASuspendedOrganizationIsRefused(t *testing.T) {
 func TestOnlyTheSiteSuspendsAndResumes(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
+	s.runDeletions()
 	s.user("olga", "admin", "acme")
 	olga := []string{"Authorization", basicAuth("olga", "olga-password")}
 	create := func() answer {

@@ -21,8 +21,9 @@ type Hooks interface {
 // webhookRun is a request that runs a webhook. Its transaction records the run, and the webhook is called after the
 // commit, because a transaction may be repeated.
 type webhookRun struct {
-	row *model.WebhookRow
-	id  string
+	hooks Hooks // nil if the server calls no webhooks for the organization
+	row   *model.WebhookRow
+	id    string
 }
 
 func webhookRunSteps() steps {
@@ -87,16 +88,21 @@ func (w *webhookRun) begin(c *call, tx *state.Tx, at scope) (any, error) {
 
 	w.row = row
 	w.id = id
+	w.hooks = c.srv.cfg.Hooks
+	if at.org.IsUserOrganization() {
+		w.hooks = c.srv.cfg.PublicHooks
+	}
+
 	return model.WebhookResult{Properties: []model.PropertyResult{}}, nil
 }
 
 // deliver calls the webhook and returns the result. It logs the attempts even if the client has disconnected.
 func (w *webhookRun) deliver(c *call) (any, error) {
-	if c.srv.cfg.Hooks == nil {
+	if w.hooks == nil {
 		return nil, model.Errorf(model.Unavailable, "this server calls no webhooks")
 	}
 
-	result, records, err := c.srv.cfg.Hooks.Run(c.req.Context(), &w.row.Document, w.id)
+	result, records, err := w.hooks.Run(c.req.Context(), &w.row.Document, w.id)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.req.Context()), c.srv.cfg.Timeout)
 	defer cancel()
 

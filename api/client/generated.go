@@ -65,6 +65,9 @@ func (c *Client) UpdateOrganization(ctx context.Context, org string, body model.
 // DeleteOrganization deletes one organization.
 //
 //	DELETE /organizations/{org}
+//
+// Options:
+//   - [WithKeepMachines]: Delete it even if it has machines. They keep running as they are, and their agents lose access.
 func (c *Client) DeleteOrganization(ctx context.Context, org string, opts ...Option) error {
 	return c.request("organizations.delete", "", opts, org).run(ctx)
 }
@@ -4777,6 +4780,13 @@ func (c *Client) ResumeOrganization(ctx context.Context, name string, opts ...Op
 	return c.request("suspensions.delete", "", opts, name).run(ctx)
 }
 
+// AppointAdministrator makes a user the administrator of an organization that has none.
+//
+//	PUT /administrators/{name}
+func (c *Client) AppointAdministrator(ctx context.Context, name string, body spec.Appointment, opts ...Option) error {
+	return c.request("administrators.appoint", "", opts, name).json(body).run(ctx)
+}
+
 // ListSiteUsage returns the usage of all organizations for each day, including deleted ones. It returns CSV to a client that accepts text/csv.
 //
 //	GET /usage
@@ -5033,6 +5043,20 @@ func (c *Client) ConfirmRegistration(ctx context.Context, body spec.Confirmation
 	return result[model.User](ctx, c.request("account.confirm", "", opts).json(body))
 }
 
+// RequestPasswordReset emails a link that resets a password. The response is the same if no account matches.
+//
+//	POST /account/password/_forgot
+func (c *Client) RequestPasswordReset(ctx context.Context, body spec.ForgottenPassword, opts ...Option) error {
+	return c.request("account.password.forgot", "", opts).json(body).run(ctx)
+}
+
+// ResetPassword sets a new password with the token from that link, and ends the account's sessions.
+//
+//	POST /account/password/_reset
+func (c *Client) ResetPassword(ctx context.Context, body spec.PasswordReset, opts ...Option) (model.User, error) {
+	return result[model.User](ctx, c.request("account.password.reset", "", opts).json(body))
+}
+
 // ListIdentities returns the caller's logins at the OpenID provider.
 //
 //	GET /account/identities
@@ -5169,14 +5193,14 @@ func (c *Client) ListInvitations(ctx context.Context, org string, opts ...Option
 	return items[model.Invitation](ctx, c.request("invitations.list", "", opts, org))
 }
 
-// ConfirmInvitation adds a user who has accepted an invitation to the group.
+// ConfirmInvitation adds a user who has accepted an invitation to the group. The username can replace the ID.
 //
 //	PUT /organizations/{org}/invitations/{id}/_confirm
 func (c *Client) ConfirmInvitation(ctx context.Context, org string, id string, opts ...Option) (model.Group, error) {
 	return result[model.Group](ctx, c.request("invitations.confirm", "", opts, org, id))
 }
 
-// DeleteInvitation withdraws an invitation.
+// DeleteInvitation withdraws an invitation, or all invitations for a username.
 //
 //	DELETE /organizations/{org}/invitations/{id}
 func (c *Client) DeleteInvitation(ctx context.Context, org string, id string, opts ...Option) error {
@@ -5343,6 +5367,9 @@ func WithHostId(value string) Option { return withQuery("host_id", value) }
 
 // WithIndex sets the query parameter index.
 func WithIndex(value string) Option { return withQuery("index", value) }
+
+// WithKeepMachines sets the query parameter keep_machines.
+func WithKeepMachines(value bool) Option { return withQuery("keep_machines", value) }
 
 // WithKey sets the query parameter key.
 func WithKey(value string) Option { return withQuery("key", value) }

@@ -104,6 +104,30 @@ func account() []Section {
 				Doc:           "activates an account with the token from the confirmation email.",
 			},
 			{
+				Name:          "account.password.forgot",
+				Method:        POST,
+				Path:          "/account/password/_forgot",
+				Status:        200,
+				Public:        true,
+				NoTransaction: true,
+				Body:          jsonOf[ForgottenPassword](),
+				Response:      jsonOf[Done](),
+				Func:          "RequestPasswordReset",
+				Doc:           "emails a link that resets a password. The response is the same if no account matches.",
+			},
+			{
+				Name:          "account.password.reset",
+				Method:        POST,
+				Path:          "/account/password/_reset",
+				Status:        200,
+				Public:        true,
+				NoTransaction: true,
+				Body:          jsonOf[PasswordReset](),
+				Response:      jsonOf[model.User](),
+				Func:          "ResetPassword",
+				Doc:           "sets a new password with the token from that link, and ends the account's sessions.",
+			},
+			{
 				Name:     "account.identities.list",
 				Method:   GET,
 				Path:     "/account/identities/",
@@ -255,7 +279,7 @@ func account() []Section {
 				Status:   200,
 				Response: jsonOf[model.Group](),
 				Func:     "ConfirmInvitation",
-				Doc:      "adds a user who has accepted an invitation to the group.",
+				Doc:      "adds a user who has accepted an invitation to the group. The username can replace the ID.",
 			},
 			{
 				Name:   "invitations.delete",
@@ -263,7 +287,7 @@ func account() []Section {
 				Path:   "{O}/invitations/{id}",
 				Status: 204,
 				Func:   "DeleteInvitation",
-				Doc:    "withdraws an invitation.",
+				Doc:    "withdraws an invitation, or all invitations for a username.",
 			},
 			{
 				Name:     "account.invitations.list",
@@ -308,6 +332,9 @@ type Account struct {
 	// Suspended lists the caller's suspended organizations. The caller has no permissions in them.
 	Suspended []model.SuspendedOrganization `json:"suspended,omitempty"`
 
+	// MayCreateOrganization is true for cluster administrators, and for users who can create another organization.
+	MayCreateOrganization bool `json:"mayCreateOrganization,omitempty"`
+
 	// ClusterIsCopy is true if the cluster was restored as a copy of another, and so changes no machines.
 	ClusterIsCopy bool `json:"clusterIsCopy,omitempty"`
 
@@ -339,9 +366,10 @@ type SessionRequest struct {
 
 // LoginMethods says what a server offers besides passwords.
 type LoginMethods struct {
-	Registration bool   `json:"registration"`   // anyone may register an account
-	OIDC         string `json:"oidc,omitempty"` // name of the OpenID provider
-	Session      bool   `json:"session"`        // the request has the cookie of a valid session
+	Registration  bool   `json:"registration"`            // anyone may register an account
+	PasswordReset bool   `json:"passwordReset,omitempty"` // a forgotten password can be reset by email
+	OIDC          string `json:"oidc,omitempty"`          // name of the OpenID provider
+	Session       bool   `json:"session"`                 // the request has the cookie of a valid session
 }
 
 // SignInCode signs a browser in within 60 seconds, or the command line within 5 minutes. It works once.
@@ -380,4 +408,16 @@ type TOTPCode struct {
 // Confirmation is the body that confirms a registration.
 type Confirmation struct {
 	Token string `json:"token"` // from the confirmation email
+}
+
+// ForgottenPassword is the body that asks for a password reset.
+type ForgottenPassword struct {
+	Account string `json:"account"` // username or email address
+}
+
+// PasswordReset is the body that replaces a forgotten password. The web interface accepts its token as
+// /reset-password#token=TOKEN.
+type PasswordReset struct {
+	Token    string `json:"token"`    // from the email
+	Password string `json:"password"` // the new one; at least 8 characters
 }

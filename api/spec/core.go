@@ -48,7 +48,9 @@ func coreAccount() []Row {
 func coreOrganizations() []Row {
 	create := []Param{param[bool]("populate",
 		"Also create an example environment, platform, distribution and application.")}
-	return slices.Concat(typeRows("organization", objects{renames: true, create: create}), []Row{
+	remove := []Param{param[bool]("keep_machines",
+		"Delete it even if it has machines. They keep running as they are, and their agents lose access.")}
+	return slices.Concat(typeRows("organization", objects{renames: true, create: create, remove: remove}), []Row{
 		{
 			Name:     "access.set",
 			Method:   POST,

@@ -5,7 +5,12 @@ import "github.com/muster-hq/muster/fsm/model"
 // MediaCSV is the media type of a table with a heading.
 const MediaCSV = "text/csv"
 
-// tenantSection returns the routes that suspend organizations and report their usage and metrics.
+// Appointment is the body that appoints an organization's administrator.
+type Appointment struct {
+	Username string `json:"username"` // an existing user whose account is enabled
+}
+
+// tenantSection returns the routes that suspend and rescue organizations, and report their usage and metrics.
 func tenantSection() Section {
 	days := unpagedListOf[model.Usage]()
 	days.Media = MediaCSV
@@ -34,6 +39,16 @@ func tenantSection() Section {
 			Status: 204,
 			Func:   "ResumeOrganization",
 			Doc:    "ends the suspension of an organization.",
+		},
+		{
+			Name:     "administrators.appoint",
+			Method:   PUT,
+			Path:     "/administrators/{name}",
+			Status:   200,
+			Body:     jsonOf[Appointment](),
+			Response: jsonOf[Done](),
+			Func:     "AppointAdministrator",
+			Doc:      "makes a user the administrator of an organization that has none.",
 		},
 		{
 			Name:     "usage.list",

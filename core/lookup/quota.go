@@ -18,3 +18,10 @@ func QuotaOf(r state.Reader, orgID string) model.Quota {
 
 	return model.DefaultQuota()
 }
+
+// IsUserOrganization reports whether an ordinary user created an organization. The result is also true for an
+// organization that no longer exists, so that work which outlives its organization gains no access.
+func IsUserOrganization(r state.Reader, orgID string) bool {
+	org, ok := state.Get[model.OrganizationRow](r, orgID)
+	return !ok || org.IsUserOrganization()
+}

@@ -7,10 +7,11 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Suspended reports whether an organization is suspended. No new work may start for it while it is.
+// Suspended reports whether an organization is suspended. No new work may start for it while it is. The same applies
+// while it is being deleted, or its hosts would receive whatever remains of their desired state.
 func Suspended(r state.Reader, orgID string) bool {
 	o, ok := state.Get[model.OrganizationRow](r, orgID)
-	return ok && o.Suspended != nil
+	return ok && (o.Suspended != nil || o.BeingDeleted())
 }
 
 // LimitStart returns the time from which a time limit that started at start should be measured. Limits start over when

@@ -42,7 +42,7 @@ func newLibvirtSite(t *testing.T, url string) *libvirtSite {
 		World: coretest.New(t),
 		DriverQueries: provision.DriverQueries{
 			Drivers:      drivers.Set{ByClass: map[string]drivers.Driver{libvirt.Class: libvirt.New()}},
-			Reach:        func(string) drivers.Reach { return drivers.Reach{Local: true} },
+			Reach:        func(*model.OrganizationRow) drivers.Reach { return drivers.Reach{Local: true} },
 			ClusterID:    func() string { return "here" },
 			MachineToken: func(state.Reader, *model.MachineRow) (string, error) { return "token", nil },
 		},

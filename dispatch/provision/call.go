@@ -155,8 +155,8 @@ func (d DriverQueries) organizationCall(r state.Reader, orgID string) drivers.Ca
 		Settings: map[string]json.RawMessage{},
 		Memory:   d.Memory,
 	}
-	if d.Reach != nil {
-		c.Reach = d.Reach(lookup.OrganizationName(r, orgID))
+	if org, ok := state.Get[model.OrganizationRow](r, orgID); ok && d.Reach != nil {
+		c.Reach = d.Reach(org)
 	}
 
 	c.Reach.Unapproved = true

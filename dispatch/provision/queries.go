@@ -28,7 +28,7 @@ type DriverQueries struct {
 	// ClusterID returns the id that marks the objects that drivers create. A restore may change it.
 	ClusterID func() string
 	// Reach returns what the platforms of an organization may use, by its name; nil: public addresses.
-	Reach func(organization string) drivers.Reach
+	Reach func(org *model.OrganizationRow) drivers.Reach
 	// Memory bounds what drivers keep of the responses of platforms.
 	Memory *limits.Shares
 	// DialHypervisor opens a stream to the hypervisor of an agent, like drivers.Agent.Dial.

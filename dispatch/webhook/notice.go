@@ -34,7 +34,7 @@ func (d *Duty) notify(ctx context.Context, n *notify.Message) (rec model.Deliver
 		return rec
 	}
 
-	if rec.Status, err = d.cfg.Sender.post(ctx, to, n); err != nil {
+	if rec.Status, err = d.senderFor(n).post(ctx, to, n); err != nil {
 		rec.Error = redact(err)
 	} else if rec.Status > 299 {
 		rec.Error = fmt.Sprintf("status %d", rec.Status)
@@ -43,16 +43,18 @@ func (d *Duty) notify(ctx context.Context, n *notify.Message) (rec model.Deliver
 	return rec
 }
 
-// consentText is the only mail that an address receives before its owner has agreed to get notices. It includes the
-// organization's name, which is safe because only cluster administrators can choose that name.
-const consentText = `The organization %q of Muster wants to send notices about its machines to this address.
+// consentText returns the only mail that an address receives before its owner has agreed to get notices. It includes
+// the organization's name only if a cluster administrator chose it, because a stranger could make the name a message.
+func consentText(msg *notify.Message, code string) string {
+	sender := fmt.Sprintf("The organization %q", msg.Organization)
+	if msg.IsUserOrganization {
+		sender = "An organization"
+	}
 
-If you want them, send this code to the person who manages its notification channels:
-
-  %s
-
-Otherwise do nothing: you will get no notices.
-`
+	return sender + " of Muster wants to send notices about its machines to this address.\n\n" +
+		"If you want them, send this code to the person who manages its notification channels:\n\n  " + code + "\n\n" +
+		"Otherwise do nothing: you will get no notices.\n"
+}
 
 // mail sends a batch of notices to a notification channel whose target is a list of mail addresses. Only addresses
 // whose owners have agreed get the notices, and the others are asked for their consent. The mails are counted against
@@ -117,7 +119,7 @@ func (d *Duty) sendMailing(
 	for ; len(m.Ask) > 0; m.Ask = m.Ask[1:] {
 		// The id is empty because each consent request is a new mail, not a repeat of an earlier one.
 		failed := d.cfg.Mail.SendAll(ctx, "", []string{m.Ask[0].Address}, "Do you want notices from Muster?",
-			fmt.Sprintf(consentText, msg.Organization, m.Ask[0].Code))
+			consentText(msg, m.Ask[0].Code))
 		if failed != nil && !isRefusal(failed) {
 			return m, failed
 		}

@@ -154,6 +154,25 @@ func TestAddressGetsNoTextOfTheSenderUntilItHasAgreed(t *testing.T) {
 	}
 }
 
+func TestUserOrganizationCannotSendItsNameOrFloodAMailbox(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	m := &fakeMailer{}
+	r.now = r.now.Truncate(24 * time.Hour).Add(25 * time.Hour) // far from midnight
+	r.do(func(tx *state.Tx) error {
+		return state.Put(tx, &model.OrganizationRow{ID: r.org, Name: "buy pills", AccessKey: "a", CreatorID: "MALLORY"})
+	})
+
+	r.startDuty(m)
+	for i := range 8 {
+		r.tested(fmt.Sprint("channel", i), fmt.Sprintf(`{"to": ["victim+%d@example.org"]}`, i))
+	}
+
+	if got := m.all(); len(got) != 5 || strings.Contains(fmt.Sprint(got), "pills") {
+		t.Errorf("the mailbox got %+v", got)
+	}
+}
+
 func TestMailOfAnOrganizationHasADailyQuota(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

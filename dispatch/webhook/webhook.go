@@ -43,9 +43,12 @@ type Observer interface {
 type Config struct {
 	Store  Store
 	Sender *Sender
-	Mail   Mailer // nil: sending mail fails with an explanation
-	Log    *slog.Logger
-	Limits limits.Limits // the zero value means limits.Default
+	// PublicSender replaces Sender for user organizations. It must allow no private addresses. It is a separate Sender,
+	// because a shared one would reuse the connections that it has opened for other organizations.
+	PublicSender *Sender
+	Mail         Mailer // nil: sending mail fails with an explanation
+	Log          *slog.Logger
+	Limits       limits.Limits // the zero value means limits.Default
 
 	Observer Observer
 }
@@ -278,7 +281,7 @@ func (d *Duty) attempt(ctx context.Context, m *notify.Message) model.DeliveryRec
 	}
 
 	if m.Webhook != nil {
-		return d.cfg.Sender.Send(ctx, m, time.Now())
+		return d.senderFor(m).Send(ctx, m, time.Now())
 	}
 
 	return d.notify(ctx, m)
@@ -312,4 +315,13 @@ func (d *Duty) deliver(ctx context.Context, guard *panics.Guard, m *notify.Messa
 		tx.SetActor(actor)
 		return notify.RecordAttempt(tx, m, rec, jitter)
 	})
+}
+
+// senderFor returns the sender with the addresses that a message's organization may reach.
+func (d *Duty) senderFor(m *notify.Message) *Sender {
+	if m.IsUserOrganization {
+		return d.cfg.PublicSender
+	}
+
+	return d.cfg.Sender
 }

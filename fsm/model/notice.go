@@ -189,6 +189,31 @@ func (*MailRow) Ranges() []string { return nil }
 // Parent returns the organization.
 func (m *MailRow) Parent() (table, key string) { return "organization", m.OrgID }
 
+// UnsolicitedMailRow counts the day's emails that strangers have caused, to addresses whose owners have not agreed to
+// receive any. The cluster has one such row.
+type UnsolicitedMailRow struct {
+	Day  string `json:"day"`  // in UTC
+	Sent int    `json:"sent"` // number of emails
+	// BySource and ByRecipient are keyed by short digests, so that the row stays small and has no addresses.
+	BySource    map[string]int `json:"bySource"`
+	ByRecipient map[string]int `json:"byRecipient"`
+}
+
+// UnsolicitedMailKey is the key of the only UnsolicitedMailRow.
+const UnsolicitedMailKey = "cluster"
+
+// Table names the table of unsolicited mail.
+func (*UnsolicitedMailRow) Table() string { return "unsolicitedmail" }
+
+// Key returns UnsolicitedMailKey.
+func (*UnsolicitedMailRow) Key() string { return UnsolicitedMailKey }
+
+// Ranges returns none.
+func (*UnsolicitedMailRow) Ranges() []string { return nil }
+
+// Parent returns none.
+func (*UnsolicitedMailRow) Parent() (table, key string) { return "", "" }
+
 // Shown describes the target without secrets.
 func (t ChannelTarget) Shown() string {
 	if t.URL != nil {

@@ -71,6 +71,10 @@ type OrganizationRow struct {
 	// their OpenID provider says that they are in a group.
 	Offboarded []string `json:"offboarded,omitempty"`
 
+	// CreatorID is the ID of the ordinary user who created a user organization. It is empty if a cluster administrator
+	// created the organization. The user may have left or been deleted since.
+	CreatorID string `json:"creatorId,omitempty"`
+
 	// Suspended is set while the organization is suspended, and Resumed is when the last suspension ended.
 	Suspended *Suspension `json:"suspended,omitempty"`
 	Resumed   time.Time   `json:"resumed,omitzero"`
@@ -93,20 +97,29 @@ func DeletingIn(orgID string) string { return "deleting/" + orgID }
 // BeingDeleted reports whether the organization is being deleted.
 func (o *OrganizationRow) BeingDeleted() bool { return o.Deleting != nil }
 
+// IsUserOrganization reports whether an ordinary user created the organization. The operator has not vetted such an
+// organization or chosen its name, so it may use nothing that the server's options allow beyond the public internet.
+func (o *OrganizationRow) IsUserOrganization() bool { return o.CreatorID != "" }
+
 // Table names the table of organizations.
 func (*OrganizationRow) Table() string { return "organization" }
 
 // Key returns the organization's id.
 func (o *OrganizationRow) Key() string { return o.ID }
 
-// Ranges returns all organizations and the unique name and access key. An organization that is being deleted is only in
-// AllDeleting, so nothing finds it and its name is free.
+// Ranges returns all organizations, the unique name and access key, and the creator's organizations. An organization
+// that is being deleted is only in AllDeleting, so nothing finds it and its name is free.
 func (o *OrganizationRow) Ranges() []string {
 	if o.Deleting != nil {
 		return []string{AllDeleting}
 	}
 
-	return []string{AllOrganizations, OrganizationNamed(o.Name), OrganizationOfAccess(o.AccessKey)}
+	ranges := []string{AllOrganizations, OrganizationNamed(o.Name), OrganizationOfAccess(o.AccessKey)}
+	if o.IsUserOrganization() {
+		ranges = append(ranges, OrganizationsCreatedBy(o.CreatorID))
+	}
+
+	return ranges
 }
 
 // Parent returns none.
@@ -120,6 +133,9 @@ func OrganizationNamed(name string) string { return "name/" + name }
 
 // OrganizationOfAccess returns the unique range of an access key.
 func OrganizationOfAccess(accessKey string) string { return "access/" + accessKey }
+
+// OrganizationsCreatedBy returns the range of the user organizations that a user has created.
+func OrganizationsCreatedBy(userID string) string { return "creator/" + userID }
 
 // Environment is a set of hosts with shared settings (contract section 3.1).
 type Environment struct {

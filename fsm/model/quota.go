@@ -24,6 +24,19 @@ func DefaultQuota() Quota {
 	}
 }
 
+// DefaultUserQuota returns the quota of a new user organization, unless the operator has configured another.
+func DefaultUserQuota() Quota {
+	return Quota{
+		Hosts:             10,
+		Applications:      50,
+		Bytes:             256 << 20,
+		ChangesInFlight:   1_000,
+		RequestsPerSecond: 100,
+		BytesPerSecond:    16 << 20,
+		MailsPerDay:       50,
+	}
+}
+
 // maxQuota bounds each number of a quota.
 const maxQuota = 1 << 40
 

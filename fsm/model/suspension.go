@@ -31,5 +31,6 @@ func (s Suspension) Validate() error {
 // SuspendedOrganization is the suspension of a named organization.
 type SuspendedOrganization struct {
 	Organization string `json:"organization"`
+	MayExport    bool   `json:"mayExport,omitempty"` // the caller is one of its administrators, who can still export it
 	Suspension
 }

@@ -17,6 +17,8 @@ type User struct {
 	Email    string `json:"email"`             // mail address
 	Admin    bool   `json:"admin,omitempty"`   // the user is a cluster administrator; not in the contract
 	Invited  bool   `json:"invited,omitempty"` // in a group: invited, but not a member yet; not in the contract
+	// Accepted is set for an invited user who now waits for an administrator's confirmation. Not in the contract.
+	Accepted bool `json:"accepted,omitempty"`
 	// Disabled blocks the user's logins, and stops their API keys, tokens, schedules and webhooks. Not in the contract.
 	Disabled bool `json:"disabled,omitempty"`
 }
@@ -38,6 +40,11 @@ type UserRow struct {
 	// ProviderGroups is the sorted groups claim of the user's last login at the provider, which was at ProviderLogin.
 	ProviderGroups []string  `json:"providerGroups,omitempty"`
 	ProviderLogin  time.Time `json:"providerLogin,omitzero"`
+
+	// CreatedOrganizations counts the user organizations that the user has ever created, including deleted ones.
+	CreatedOrganizations int `json:"createdOrganizations,omitempty"`
+	// LostOrganization is set once one of those organizations has been deleted during its suspension.
+	LostOrganization bool `json:"lostOrganization,omitempty"`
 }
 
 // Table names the table of users.

@@ -33,19 +33,21 @@ func DeletesInBackground(r state.Reader, orgID, envID string) bool {
 	return len(state.Keys[model.HostRow](r, rng)) > maxHostsAtOnce
 }
 
-// checkDeletable returns an InUseError if any host in organization o has a machine, and Conflict if machines are still
-// being destroyed. If o is nil, it checks only the machines in environment e. Its reads make the transaction conflict
-// with one that creates a machine.
-func checkDeletable(tx *state.Tx, o *model.OrganizationRow, e *model.EnvironmentRow) error {
-	if o == nil {
-		with := machinesIn(tx, e)
-		return errInUse(tx, with, "environment %q has %s with a machine: destroy or forget the machines first",
-			e.Name, model.Quantity(len(with), "host"))
-	}
+// checkEnvironmentHasNoMachines returns an InUseError if any host in an environment has a machine. Its reads make the
+// transaction conflict with one that creates a machine.
+func checkEnvironmentHasNoMachines(tx *state.Tx, e *model.EnvironmentRow) error {
+	with := machinesIn(tx, e)
+	return errInUse(tx, with, "environment %q has %s with a machine: destroy or forget the machines first",
+		e.Name, model.Quantity(len(with), "host"))
+}
 
+// CheckOrganizationHasNoMachines returns an InUseError if any host in an organization has a machine, and Conflict if
+// machines are still being destroyed. Its reads make the transaction conflict with one that creates a machine.
+func CheckOrganizationHasNoMachines(tx *state.Tx, o *model.OrganizationRow) error {
 	with := state.Keys[model.MachineRow](tx, model.MachinesOf(o.ID)) // machines have the keys of their hosts
-	if err := errInUse(tx, with, "organization %q has %s with a machine: destroy or forget the machines first",
-		o.Name, model.Quantity(len(with), "host")); err != nil {
+	err := errInUse(tx, with, "organization %q has %s with a machine: destroy the machines first, "+
+		"or pass --keep-machines to leave them running without Muster", o.Name, model.Quantity(len(with), "host"))
+	if err != nil {
 		return err
 	}
 
@@ -75,14 +77,14 @@ func machinesIn(tx *state.Tx, e *model.EnvironmentRow) []string {
 	})
 }
 
-// closeOrganization checks that an organization may be deleted, records its last usage, and returns it.
+// closeOrganization records what must outlive an organization, such as its last usage, and returns the organization.
 func closeOrganization(tx *state.Tx, orgID string) (*model.OrganizationRow, error) {
 	o, err := lookup.OrganizationByID(tx, orgID)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := checkDeletable(tx, o, nil); err != nil {
+	if err := rememberSuspension(tx, o); err != nil {
 		return nil, err
 	}
 
@@ -109,7 +111,7 @@ func MarkEnvironmentDeleted(tx *state.Tx, orgID, envID string) error {
 		return err
 	}
 
-	if err := checkDeletable(tx, nil, e); err != nil {
+	if err := checkEnvironmentHasNoMachines(tx, e); err != nil {
 		return err
 	}
 

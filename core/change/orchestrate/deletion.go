@@ -150,6 +150,8 @@ func (d *deletion) row(table, key string) {
 	case model.LevelEnvironment:
 		d.removeHostsFromHostgroups(key)
 	case model.LevelOrganization:
+		d.detachMachines(key)
+
 		// Environments that are already marked as deleted are no longer listed among the organization's objects, so the loop
 		// below would miss them.
 		d.rows((*model.EnvironmentRow)(nil).Table(), model.DeletingIn(key))
@@ -219,4 +221,21 @@ func (d *deletion) removeHostsFromHostgroups(envID string) {
 		},
 			state.Keys[model.HostgroupRow](d.tx, model.ObjectsOf(e.OrgID)))
 	}
+}
+
+// detachMachines deletes an organization's agents, and the work that waits for its platforms. That comes before all
+// other rows, so that no machine can learn of a desired state from which parts are already missing.
+func (d *deletion) detachMachines(orgID string) {
+	if !d.step() {
+		return
+	}
+
+	agentTable := (*model.Agent)(nil).Table()
+	for _, id := range state.FirstKeys(d.tx, agentTable, model.AgentsOf(orgID), d.left+1) {
+		if agent, ok := state.Get[model.Agent](d.tx, id); ok && d.step() {
+			instances.DeleteAgent(d.tx, agent.HostID)
+		}
+	}
+
+	d.rows((*model.MachineWork)(nil).Table(), model.MachineWorkOf(orgID))
 }

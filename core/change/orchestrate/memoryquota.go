@@ -11,11 +11,12 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// An organization's applications may take 1/memoryFraction of its byte quota in memory, and at least minMemory. Their
-// other versions may take the same again.
+// An organization's applications may take 1/memoryFraction of its byte quota in memory, and at least minMemory, or
+// minUserMemory in a user organization. Their other versions may take the same again.
 const (
 	memoryFraction = 64
 	minMemory      = 128 << 20
+	minUserMemory  = 16 << 20
 )
 
 // maxUntrackedGrowth is how much memory a transaction may add without conflicting with edits of other applications.
@@ -84,7 +85,12 @@ func checkVersionMemory(tx *state.Tx) error {
 }
 
 func memoryLimit(tx *state.Tx, orgID string) int {
-	return max(lookup.QuotaOf(tx.Before(), orgID).Bytes/memoryFraction, minMemory)
+	least := minMemory
+	if lookup.IsUserOrganization(tx.Untracked(), orgID) {
+		least = minUserMemory
+	}
+
+	return max(lookup.QuotaOf(tx.Before(), orgID).Bytes/memoryFraction, least)
 }
 
 // revertsLatestEdit reports whether a transaction reverts an organization's newest revision and nothing else, unless

@@ -180,8 +180,8 @@ func ResetAccess(tx *state.Tx, orgID string) (model.Access, error) {
 	return model.Access{AccessKey: o.AccessKey, SecretKey: o.SecretKey}, state.Put(tx, o)
 }
 
-// DeleteOrganization deletes an organization with everything in it in one transaction. It can fail with a NotFound
-// error, or a Conflict error if a host has a machine.
+// DeleteOrganization deletes an organization with everything in it in one transaction. Its machines keep running
+// as they are, and their agents lose access. It can fail with a NotFound error.
 func DeleteOrganization(tx *state.Tx, orgID string) error {
 	o, err := closeOrganization(tx, orgID)
 	if err != nil {
@@ -298,7 +298,7 @@ func DeleteEnvironment(tx *state.Tx, orgID, envID string) error {
 		return err
 	}
 
-	if err := checkDeletable(tx, nil, e); err != nil {
+	if err := checkEnvironmentHasNoMachines(tx, e); err != nil {
 		return err
 	}
 

@@ -38,13 +38,6 @@ func SetQuota(tx *state.Tx, orgID string, patch []byte) error {
 	return state.Put(tx, &model.QuotaRow{OrgID: orgID, Quota: q})
 }
 
-// ResetQuota restores the default quota of an organization.
-func ResetQuota(tx *state.Tx, orgID string) {
-	if _, own := state.Get[model.QuotaRow](tx, orgID); own {
-		state.Delete[model.QuotaRow](tx, orgID)
-	}
-}
-
 // changesInFlight counts an organization's open changes, plus the changes that deferred plans have yet to queue.
 func changesInFlight(r state.Reader, orgID string) int {
 	n := delivery.UpcomingChanges(r, orgID)

@@ -140,6 +140,8 @@ func tables() []state.TableDef {
 		ofOrganization(sealed, state.AuditNothing, func(r *model.StoredRequestRow) string { return r.OrgID }),
 		internal(plaintext, state.TableOptions[model.GateUseRow]{}),
 		internal(hashed, state.TableOptions[model.RegistrationRow]{}),
+		internal(hashed, state.TableOptions[model.PasswordResetRow]{}),
+		internal(plaintext, state.TableOptions[model.UnsolicitedMailRow]{}),
 		internal(plaintext, state.TableOptions[model.LastUseRow]{}),
 		internal(plaintext, state.TableOptions[model.AgentSync]{}),
 		internal(plaintext, state.TableOptions[model.AlertMark]{}),

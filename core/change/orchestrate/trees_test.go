@@ -121,7 +121,7 @@ func TestContentsOfATreeAreCountedAndDeleted(t *testing.T) {
 	w.Do(func(tx *state.Tx) error { return orchestrate.SetQuota(tx, w.Org, []byte(`{"bytes":1048576}`)) })
 	w.Refused(model.Forbidden, "quota for bytes", w.PutTree(id, "large", large))
 	w.Do(func(tx *state.Tx) error {
-		orchestrate.ResetQuota(tx, w.Org)
+		state.Delete[model.QuotaRow](tx, w.Org)
 		return nil
 	})
 

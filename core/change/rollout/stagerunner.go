@@ -31,6 +31,8 @@ type StageRunner struct {
 	Log   *slog.Logger
 	// Call sends one request to a webhook, signed with id. The record has an error unless the answer was 2xx.
 	Call func(ctx context.Context, w *model.Webhook, id string) model.DeliveryRecord
+	// PublicCall replaces Call for user organizations. It must refuse private addresses.
+	PublicCall func(ctx context.Context, w *model.Webhook, id string) model.DeliveryRecord
 
 	slow *limits.Background // nil outside of Run
 }
@@ -113,6 +115,7 @@ func stepIsDue(r state.Reader, run *model.StagedRunRow) bool {
 func (u StageRunner) advance(ctx context.Context, view *state.View, key string) error {
 	var hook *model.WebhookRow
 	var callID string
+	call := u.Call
 	err := u.Store.Update(ctx, func(tx *state.Tx) (err error) {
 		hook = nil // the transaction may run again
 		run, ok := editIfUnchanged[model.StagedRunRow](tx, view, key)
@@ -130,6 +133,9 @@ func (u StageRunner) advance(ctx context.Context, view *state.View, key string) 
 		case step.WebhookID != "":
 			hook, err = u.World.beginCall(tx, run)
 			callID = step.Call
+			if lookup.IsUserOrganization(tx, run.OrgID) {
+				call = u.PublicCall
+			}
 		default:
 			err = beginSteps(tx, run)
 		}
@@ -144,7 +150,7 @@ func (u StageRunner) advance(ctx context.Context, view *state.View, key string) 
 		return err
 	}
 
-	record := u.Call(ctx, &hook.Document, callID)
+	record := call(ctx, &hook.Document, callID)
 	record.Object = "webhooks/" + hook.Name
 	return u.Store.Update(ctx, func(tx *state.Tx) error { return endCall(tx, key, hook, callID, record) })
 }

@@ -54,8 +54,8 @@ func consentCode(secret, address string) string {
 // BeginMailing determines the recipients of a message to a mail channel, and charges them to the organization's daily
 // quota before anything is sent. An address receives the notices only if the channel has its consent code, which is
 // mailed to the address and proves that its owner agrees. Any other address is asked for consent instead, at most once
-// a day. It returns a Conflict error if the quota would be exceeded, and a NotFound error if the organization does not
-// exist.
+// a day, and for a user organization only within the limits of CountUnsolicited. It returns a Conflict error if the
+// quota would be exceeded, and a NotFound error if the organization does not exist.
 func BeginMailing(tx *state.Tx, orgID string, to model.ChannelTarget) (m Mailing, err error) {
 	// The row counts today's mail, and lists the codes that were already sent today.
 	row := mailOfToday(tx, orgID)
@@ -65,8 +65,15 @@ func BeginMailing(tx *state.Tx, orgID string, to model.ChannelTarget) (m Mailing
 		case slices.ContainsFunc(to.Codes, func(given string) bool { return hmac.Equal([]byte(given), []byte(code)) }):
 			m.Agreed = append(m.Agreed, address)
 		case !slices.Contains(row.Asked, code) && len(row.Asked) < maxConsentRequests:
-			m.Ask = append(m.Ask, Consent{address, code})
-			row.Asked = append(row.Asked, code)
+			mayAsk, err := countConsentRequest(tx, orgID, address)
+			if err != nil {
+				return Mailing{}, err
+			}
+
+			if mayAsk {
+				m.Ask = append(m.Ask, Consent{address, code})
+				row.Asked = append(row.Asked, code)
+			}
 		}
 	}
 
@@ -82,6 +89,16 @@ func BeginMailing(tx *state.Tx, orgID string, to model.ChannelTarget) (m Mailing
 	}
 
 	return m, state.Put(tx, row)
+}
+
+// countConsentRequest reports whether an organization may ask an address for its consent now.
+func countConsentRequest(tx *state.Tx, orgID, address string) (bool, error) {
+	org, ok := state.Get[model.OrganizationRow](tx, orgID)
+	if !ok || !org.IsUserOrganization() {
+		return true, nil
+	}
+
+	return CountUnsolicited(tx, org.CreatorID, address)
 }
 
 // CancelMailing undoes BeginMailing for the recipients whose mail did not reach the mail server. They no longer count

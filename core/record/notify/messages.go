@@ -46,6 +46,9 @@ type Message struct {
 	Channel      *model.NotificationChannel // nil: see Webhook
 	Deliveries   []model.Delivery           // one event, or notices in the order of their time
 	failing      bool                       // the last attempt to reach the target failed
+
+	// IsUserOrganization is set if an ordinary user created the organization, and so chose its name.
+	IsUserOrganization bool
 }
 
 // OrgID returns the id of the organization that the message belongs to.
@@ -156,6 +159,8 @@ func target(r state.Reader, hookID string) *Message {
 			Webhook:      &w.Document,
 			OwnedBy:      w.OwnedBy,
 			failing:      failing,
+
+			IsUserOrganization: lookup.IsUserOrganization(r, w.OrgID),
 		}
 	}
 
@@ -167,6 +172,8 @@ func target(r state.Reader, hookID string) *Message {
 				Channel:      &n.Document,
 				OwnedBy:      n.OwnedBy,
 				failing:      failing,
+
+				IsUserOrganization: lookup.IsUserOrganization(r, n.OrgID),
 			}
 		}
 	}

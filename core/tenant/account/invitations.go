@@ -57,24 +57,39 @@ func accepter(r state.Reader, i *model.InvitationRow) (*model.UserRow, bool) {
 	return state.Get[model.UserRow](r, i.AcceptedBy)
 }
 
-func invitation(r state.Reader, orgID, id string) (*model.InvitationRow, error) {
-	i, ok := state.Get[model.InvitationRow](r, id)
-	if !ok || i.Owner.OrgID != orgID {
-		return nil, model.Errorf(model.NotFound, "there is no invitation %q", id)
+// findInvitations returns an organization's invitation with an ID, or else all of its invitations for a username. It
+// returns a NotFound error if there are none.
+func findInvitations(r state.Reader, orgID, idOrName string) (found []*model.InvitationRow, err error) {
+	if i, ok := state.Get[model.InvitationRow](r, idOrName); ok && i.Owner.OrgID == orgID {
+		return []*model.InvitationRow{i}, nil
 	}
 
-	return i, nil
+	for _, i := range state.List[model.InvitationRow](r, model.InvitationsFor(idOrName)) {
+		if i.Owner.OrgID == orgID {
+			found = append(found, i)
+		}
+	}
+
+	if len(found) == 0 {
+		return nil, model.Errorf(model.NotFound, "there is no invitation %q: see muster group list --invitations", idOrName)
+	}
+
+	return found, nil
 }
 
 // ConfirmInvitation adds the user who accepted an invitation to all groups in the organization that the user is invited
-// to. Cluster administrators pass anyUser, which also adds an existing user who has not accepted. It returns a NotFound
-// error if there is no such invitation, and a Conflict error if nobody has accepted it.
-func ConfirmInvitation(tx *state.Tx, orgID, id string, anyUser bool) (model.Group, error) {
-	i, err := invitation(tx, orgID, id)
+// to. idOrName is the invitation's ID or the username. Cluster administrators pass anyUser, which also adds an existing
+// user who has not accepted. It returns a NotFound error if there is no such invitation, and a Conflict error if nobody
+// has accepted it.
+func ConfirmInvitation(tx *state.Tx, orgID, idOrName string, anyUser bool) (model.Group, error) {
+	found, err := findInvitations(tx, orgID, idOrName)
 	if err != nil {
 		return model.Group{}, err
 	}
 
+	// The user may have been invited to more groups after accepting.
+	isAccepted := func(i *model.InvitationRow) bool { return i.AcceptedBy != "" }
+	i := found[max(slices.IndexFunc(found, isAccepted), 0)]
 	u, ok := accepter(tx, i)
 	if !ok && anyUser {
 		u, ok = state.Find[model.UserRow](tx, model.UserNamed(i.Username))
@@ -185,17 +200,7 @@ func joinInvitedGroups(tx *state.Tx, orgID string, u *model.UserRow) error {
 			continue
 		}
 
-		g, ok := state.Edit[model.GroupRow](tx, model.GroupKey(i.Owner.ID, i.Group))
-		if !ok { // A group has no row until its members are first set.
-			g = &model.GroupRow{Owner: i.Owner, Name: i.Group, Version: 1, Users: []string{}}
-		}
-
-		if !slices.Contains(g.Users, u.ID) {
-			g.Users = append(g.Users, u.ID)
-		}
-
-		g.Version++
-		if err := putGroup(tx, g); err != nil {
+		if err := AddMember(tx, i.Owner, i.Group, u.ID); err != nil {
 			return err
 		}
 
@@ -205,15 +210,15 @@ func joinInvitedGroups(tx *state.Tx, orgID string, u *model.UserRow) error {
 	return nil
 }
 
-// DeleteInvitation revokes an invitation. It returns a NotFound error if the organization has no such invitation.
-func DeleteInvitation(tx *state.Tx, orgID, id string) error {
-	i, err := invitation(tx, orgID, id)
-	if err != nil {
-		return err
+// DeleteInvitation revokes the invitation with an ID, or all invitations for a username. It returns a NotFound error if
+// the organization has no such invitation.
+func DeleteInvitation(tx *state.Tx, orgID, idOrName string) error {
+	found, err := findInvitations(tx, orgID, idOrName)
+	for _, i := range found {
+		state.Delete[model.InvitationRow](tx, i.ID)
 	}
 
-	state.Delete[model.InvitationRow](tx, i.ID)
-	return nil
+	return err
 }
 
 // invite makes names the complete list of users who are invited to a group of o, which is an organization, environment

@@ -112,10 +112,11 @@ func ConfirmRegistration(tx *state.Tx, token string) (*model.UserRow, error) {
 	return u, nil
 }
 
-// dropUserRows deletes a user's sessions, one-time code secret and OpenID identities.
+// dropUserRows deletes a user's sessions, one-time code secret, password reset and OpenID identities.
 func dropUserRows(tx *state.Tx, userID string) {
 	DeleteSessions(tx, userID, "")
 	state.Delete[model.TOTPRow](tx, userID)
+	state.Delete[model.PasswordResetRow](tx, userID)
 	for _, key := range state.Keys[model.IdentityRow](tx, model.IdentitiesOf(userID)) {
 		state.Delete[model.IdentityRow](tx, key)
 	}

@@ -253,7 +253,8 @@ func groupDoc(r state.Reader, o model.Owner, name string) model.Group {
 	}
 
 	for _, i := range state.List[model.InvitationRow](r, model.InvitationsTo(o.ID, name)) {
-		doc.Users = append(doc.Users, model.User{Username: i.Username, Invited: true})
+		_, isAccepted := accepter(r, i)
+		doc.Users = append(doc.Users, model.User{Username: i.Username, Invited: true, Accepted: isAccepted})
 	}
 
 	keys := state.List[model.ApplicationKeyRow](r, model.ApplicationKeysAt(o.ID))
@@ -351,6 +352,21 @@ func UpdateGroup(tx *state.Tx, o model.Owner, name string, patch []byte, anyUser
 	return groupDoc(tx, o, name), nil
 }
 
+// AddMember adds a user to a group of an organization, environment or host, without an invitation.
+func AddMember(tx *state.Tx, owner model.Owner, group, userID string) error {
+	g, ok := state.Edit[model.GroupRow](tx, model.GroupKey(owner.ID, group))
+	if !ok { // A group has no row until its members are first set.
+		g = &model.GroupRow{Owner: owner, Name: group, Version: 1, Users: []string{}}
+	}
+
+	if !slices.Contains(g.Users, userID) {
+		g.Users = append(g.Users, userID)
+	}
+
+	g.Version++
+	return putGroup(tx, g)
+}
+
 // resolveMembers decides who in list becomes a member of a group immediately, and replaces the group's invitations with
 // the remaining names. It returns the IDs of the members, and the users among them who are new to the organization,
 // which only happens with anyUser. That flag lets a cluster administrator add any existing user without an invitation.
@@ -376,6 +392,12 @@ func resolveMembers(
 		case model.IsProviderMember(member.Username):
 			if err := checkProviderMember(member.Username); err != nil {
 				return nil, nil, err
+			}
+
+			// The people in such a group become members without an invitation, which a stranger must not cause.
+			if lookup.IsUserOrganization(tx, o.OrgID) {
+				return nil, nil, model.Errorf(model.Forbidden, "member %.80q: an organization that an ordinary user has "+
+					"created cannot use the OpenID provider's groups: invite each person by name", member.Username)
 			}
 
 			ids = append(ids, member.Username)

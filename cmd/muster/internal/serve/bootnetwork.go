@@ -125,11 +125,15 @@ func (b *bootISO) handler(next http.Handler) http.Handler {
 	})
 }
 
-// hasAccessKeys reports whether a query has the name and the keys of an organization, and whether the owner of those
-// keys still administers it.
-func hasAccessKeys(r state.Reader, q url.Values) bool {
+// organizationOfAccessKeys returns the organization in a query. It returns false unless the query also has that
+// organization's access keys, and their owner still administers it.
+func organizationOfAccessKeys(r state.Reader, q url.Values) (*model.OrganizationRow, bool) {
 	org, err := lookup.OrganizationByName(r, q.Get("org_name"))
-	return err == nil && org.SecretKey != "" && q.Get("access_key") == org.AccessKey &&
+	if err != nil || org.SecretKey == "" {
+		return nil, false
+	}
+
+	return org, q.Get("access_key") == org.AccessKey &&
 		subtle.ConstantTimeCompare([]byte(q.Get("secret_key")), []byte(org.SecretKey)) == 1 &&
 		access.OwnerReason(r, org.AccessOwner, org.ID, access.Level{}, model.PermAdmin) == ""
 }
@@ -143,13 +147,14 @@ func (b *bootISO) imageFor(ctx context.Context, q url.Values) (image []byte, sta
 		return nil, http.StatusServiceUnavailable, errors.New("the cluster has no leader: try again")
 	}
 
-	if !hasAccessKeys(view, q) {
+	org, ok := organizationOfAccessKeys(view, q)
+	if !ok {
 		return nil, http.StatusForbidden, errors.New(
 			"specify org_name, access_key and secret_key of an organization: see muster org show. " +
 				"If whoever created these keys is no longer an administrator, run muster org rotate-keys --access-key")
 	}
 
-	if err := b.cfg.reachOf(q.Get("org_name")).CheckNetworkBoot(); err != nil {
+	if err := b.cfg.reachOf(org).CheckNetworkBoot(); err != nil {
 		return nil, http.StatusForbidden, err
 	}
 

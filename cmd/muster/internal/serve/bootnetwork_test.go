@@ -26,7 +26,7 @@ func TestAccessKeyWorksOnlyWhileItsOwnerIsAnAdministrator(t *testing.T) {
 	}
 
 	query := url.Values{"org_name": {"acme"}, "access_key": {org.AccessKey}, "secret_key": {org.SecretKey}}
-	if !hasAccessKeys(db.Local(), query) {
+	if _, ok := organizationOfAccessKeys(db.Local(), query); !ok {
 		t.Fatal("the keys of an administrator are refused")
 	}
 
@@ -34,7 +34,7 @@ func TestAccessKeyWorksOnlyWhileItsOwnerIsAnAdministrator(t *testing.T) {
 		_, err := account.UpdateUser(tx, "BOB", []byte(`{"disabled": true}`))
 		return err
 	})
-	if err != nil || hasAccessKeys(db.Local(), query) {
+	if _, ok := organizationOfAccessKeys(db.Local(), query); err != nil || ok {
 		t.Errorf("the keys work although their owner is disabled, or disabling failed: %v", err)
 	}
 }

@@ -57,6 +57,8 @@ type config struct {
 	OpenRegistration                 bool
 	SMTP, SMTPFrom, SMTPPasswordFile string
 	OIDC                             oidc
+	UserOrganizations                int
+	UserQuota                        string
 
 	RemoveDead   bool
 	Autopilot    cluster.Autopilot
@@ -158,6 +160,7 @@ func (c *config) define(s *settings) {
 		"serve pprof profiles without a login at this loopback address, such as 127.0.0.1:6060")
 	c.defineUnlock(s)
 	c.defineWeb(s)
+	c.defineUserOrganizations(s)
 	c.defineDuties(s)
 	c.defineAdvisories(s)
 	c.Connections.define(s)
@@ -253,7 +256,8 @@ func (c *config) defineDuties(s *settings) {
 	s.number(&c.RecordingMiB, "recording-mib", 1024, 1, 0, "disk space on this node for each organization's recordings "+
 		"of sessions, in MiB; one person may use a quarter, and the last tenth is reserved for administrators")
 	s.StringVar(&c.WebhookAllow, "webhook-allow", "",
-		"private networks that webhooks may call, like 10.1.0.0/16,192.168.7.20 (default: none, public addresses only)")
+		"private networks that webhooks may call, like 10.1.0.0/16,192.168.7.20, except in organizations that ordinary "+
+			"users have created (default: none, public addresses only)")
 	s.duration(&c.Changes.Expiry, "change-expiry", 7*day, time.Minute, 0,
 		"how long an action or a change that was sent waits for a disconnected agent (1m or more)")
 	s.duration(&c.Changes.Age, "change-age", 90*day, 5*time.Minute, 0,

@@ -50,13 +50,13 @@ func (d *duties) pausedOnCopy(all []cluster.NamedDuty) []cluster.NamedDuty {
 }
 
 // reachUnlessCopy returns a function like reachOf, which lets the drivers of a copy reach nothing.
-func (c *config) reachUnlessCopy(n *cluster.Node) func(organization string) drivers.Reach {
-	return func(organization string) drivers.Reach {
+func (c *config) reachUnlessCopy(n *cluster.Node) func(org *model.OrganizationRow) drivers.Reach {
+	return func(org *model.OrganizationRow) drivers.Reach {
 		if n.IsCopy() {
 			return drivers.Reach{IsCopy: true}
 		}
 
-		return c.reachOf(organization)
+		return c.reachOf(org)
 	}
 }
 

@@ -2,6 +2,7 @@ package serve
 
 import (
 	"context"
+	"net/netip"
 	"time"
 
 	"github.com/muster-hq/muster/cluster"
@@ -84,6 +85,9 @@ func (d *duties) webhooks(ctx context.Context, lead *cluster.Lead) error {
 	sender := webhook.NewSender(allow)
 	defer sender.Close()
 
+	publicSender := webhook.NewSender(nil)
+	defer publicSender.Close()
+
 	var mailer webhook.Mailer
 	if d.cfg.SMTP != "" {
 		if mailer, err = d.cfg.mail(); err != nil {
@@ -92,11 +96,12 @@ func (d *duties) webhooks(ctx context.Context, lead *cluster.Lead) error {
 	}
 
 	return webhook.New(webhook.Config{
-		Store:    lead,
-		Sender:   sender,
-		Mail:     mailer,
-		Observer: d.metrics.observer(),
-		Log:      d.log.With("part", "webhooks", "term", lead.Term),
+		Store:        lead,
+		Sender:       sender,
+		PublicSender: publicSender,
+		Mail:         mailer,
+		Observer:     d.metrics.observer(),
+		Log:          d.log.With("part", "webhooks", "term", lead.Term),
 	}).Run(ctx)
 }
 
@@ -107,18 +112,22 @@ func (d *duties) runStages(ctx context.Context, lead *cluster.Lead) error {
 		return err
 	}
 
-	call := func(ctx context.Context, w *model.Webhook, id string) model.DeliveryRecord {
+	return rollout.StageRunner{
+		Store:      lead,
+		World:      d.actionWorld(),
+		Call:       webhookCall(allow),
+		PublicCall: webhookCall(nil),
+		Log:        d.log.With("part", "stages"),
+	}.Run(ctx)
+}
+
+// webhookCall returns a function that calls a webhook once. It may also connect to private addresses in allow.
+func webhookCall(allow []netip.Prefix) func(context.Context, *model.Webhook, string) model.DeliveryRecord {
+	return func(ctx context.Context, w *model.Webhook, id string) model.DeliveryRecord {
 		sender := webhook.NewSender(allow)
 		defer sender.Close()
 		return sender.RunOnce(ctx, w, id)
 	}
-
-	return rollout.StageRunner{
-		Store: lead,
-		World: d.actionWorld(),
-		Call:  call,
-		Log:   d.log.With("part", "stages"),
-	}.Run(ctx)
 }
 
 // Logs are compacted every compactLogsInterval, and earlier once compactLogsThreshold chunks are uncompressed: these

@@ -394,7 +394,8 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	policy := bus.NewPolicy(agentKeys{node}, bus.PolicyOptions{})
 	login, err := m.cfg.login()
 	allow, allowErr := m.cfg.webhookNetworks()
-	if err = errors.Join(err, allowErr); err != nil {
+	userOrganizations, quotaErr := m.cfg.userOrganizations()
+	if err = errors.Join(err, allowErr, quotaErr); err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
 
@@ -421,6 +422,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		Snapshots:   snapshotAPI{node},
 		EnrollToken: m.cfg.enrollTokens().CreateEnrollToken,
 		Hooks:       hooksUnlessCopy{webhook.NewSender(allow), node},
+		PublicHooks: hooksUnlessCopy{webhook.NewSender(nil), node},
 		IsCopy:      node.IsCopy,
 		Capacity:    node.Capacity,
 		Agents:      agentAPI{node},
@@ -443,6 +445,8 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		Stop:        m.stopping(coreCtx),
 		Serving:     node.Serving,
 		PublicURL:   m.cfg.PublicURL,
+
+		UserOrganizations: userOrganizations,
 	})
 	if err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))

@@ -17,7 +17,8 @@ import (
 
 const platformAllowHelp = "what platforms can use in addition to public addresses, separated by commas: a private " +
 	"network such as 10.1.0.0/16; local, for the node's own libvirt, all addresses and all programs; pxe, for network " +
-	"boot; or program.NAME, for a program in --driver-dir. A prefix such as acme=local limits an entry to one organization"
+	"boot; or program.NAME, for a program in --driver-dir. A prefix such as acme=local limits an entry to one organization. " +
+	"No entry applies to organizations that ordinary users have created"
 
 // RealDrivers returns the built-in provisioning drivers by class name.
 func RealDrivers() map[string]drivers.Driver {
@@ -90,8 +91,13 @@ func (c *config) platformReach(organization string) (reach drivers.Reach, err er
 	return reach, nil
 }
 
-// reachOf is like platformReach, but ignores the error, because the configuration was validated at startup.
-func (c *config) reachOf(organization string) drivers.Reach {
-	reach, _ := c.platformReach(organization)
+// reachOf returns what an organization's platforms may access besides public addresses.
+func (c *config) reachOf(org *model.OrganizationRow) drivers.Reach {
+	// Even an entry for this name doesn't apply, because a stranger can choose any name that is free.
+	if org.IsUserOrganization() {
+		return drivers.Reach{}
+	}
+
+	reach, _ := c.platformReach(org.Name) // the configuration was validated at startup
 	return reach
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 func TestPlatformsReachOnlyWhatTheOperatorAllows(t *testing.T) {
@@ -18,7 +20,7 @@ func TestPlatformsReachOnlyWhatTheOperatorAllows(t *testing.T) {
 		"acme":   "{false false [10.1.0.0/16 192.168.7.20/32] [program.lxd] true false}",
 		"other":  "{false false [10.1.0.0/16] [] false false}",
 	} {
-		if got := fmt.Sprint(c.reachOf(organization)); got != want {
+		if got := fmt.Sprint(c.reachOf(&model.OrganizationRow{Name: organization})); got != want {
 			t.Errorf("%s reaches %s, want %s", organization, got, want)
 		}
 	}
