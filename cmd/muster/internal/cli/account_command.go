@@ -1,10 +1,14 @@
 package cli
 
 import (
+	"strings"
+
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 func invitationColumns() []output.Column {
@@ -33,8 +37,8 @@ func hasPassword(s *session) bool {
 	return err != nil || !account.FromProvider // the command's own request reports an error
 }
 
-// accountCommand declares "muster account", which manages the user's own account: sessions, invitations, registration
-// and one-time codes. Linking a login at an OpenID provider needs a browser, so it has no command.
+// accountCommand declares "muster account", which manages the user's own account: sessions, invitations, registration,
+// password resets and one-time codes. Linking a login at an OpenID provider needs a browser, so it has no command.
 func accountCommand() command {
 	code := func(s *session) (string, error) { return s.ask("Code", "code", "type it, or pipe it in") }
 	codeAsBody := func(s *session, op *client.Op) error {
@@ -81,11 +85,10 @@ func accountCommand() command {
 			},
 			{use: "revoke ID", short: "End one of your sessions", route: "account.sessions.delete"},
 			{
-				use:     "accept ORGANIZATION",
-				short:   "Accept your invitations to an organization, whose administrators then see your name and email",
-				route:   "account.invitations.accept",
-				list:    true,
-				columns: invitationColumns(),
+				use:   "accept ORGANIZATION",
+				short: "Accept your invitations to an organization, whose administrators then see your name and email",
+				route: "account.invitations.accept",
+				send:  acceptInvitations,
 			},
 			{
 				use:   "decline ORGANIZATION",
@@ -108,7 +111,7 @@ func accountCommand() command {
 						return usagef("a new account needs an email address: pass --email")
 					}
 
-					password, err := s.newPassword()
+					password, err := s.newPassword(s.args[0])
 					op.Body = map[string]any{
 						"username": s.args[0],
 						"password": password,
@@ -125,10 +128,34 @@ func accountCommand() command {
 				access: asGuest,
 				route:  "account.confirm",
 				request: func(s *session, op *client.Op) error {
-					token, err := s.ask("Token", "token", "type it, or pipe it in")
-					op.Body = map[string]string{"token": token}
+					link, err := s.ask("Token", "token", "type it, or pipe it in")
+					op.Body = map[string]string{"token": tokenOfLink(link)}
 					return err
 				},
+			},
+			{
+				use:    "forgot-password NAME",
+				short:  "Ask for an email with a link that resets your password; NAME is your username or email address",
+				access: asGuest,
+				route:  "account.password.forgot",
+				extra:  1,
+				request: func(s *session, op *client.Op) error {
+					op.Body = spec.ForgottenPassword{Account: s.args[0]}
+					return nil
+				},
+				send: reports("if %s matches an account that allows it, an email is on its way: " +
+					"open its link, or paste it into muster account reset-password"),
+			},
+			{
+				use:    "reset-password",
+				short:  "Choose a new password by entering the link from the email of forgot-password",
+				access: asGuest,
+				route:  "account.password.reset",
+				flags: func(f *pflag.FlagSet) {
+					f.String("new-password-file", "", "read the password from this `FILE` instead of asking for it")
+				},
+				request: askForPasswordReset,
+				send:    reports("reset your password and ended your sessions: run muster login"),
 			},
 			{
 				use:   "mfa",
@@ -186,6 +213,51 @@ func accountCommand() command {
 			},
 		},
 	}
+}
+
+// acceptInvitations implements "muster account accept". It succeeds only if the user has access afterward.
+func acceptInvitations(s *session, op client.Op) error {
+	doc, err := receive[[]byte](s, op)
+	if err != nil {
+		return err
+	}
+
+	unconfirmed, err := model.Decode[struct{ Items []model.Invitation }](doc)
+	if err != nil {
+		return err
+	}
+
+	if s.out.IsDocument() {
+		if err := s.out.PrintDocument(doc); err != nil {
+			return err
+		}
+	}
+
+	if len(unconfirmed.Items) == 0 {
+		return nil
+	}
+
+	return unfinishedf("you have accepted, but have no access yet, because your account is newer than the invitation: "+
+		"ask an administrator of %s to run muster group confirm %s",
+		s.args[0], model.ShellWord(unconfirmed.Items[0].Username))
+}
+
+// askForPasswordReset reads the link from an email and the new password. The link is a secret, so it is not an
+// argument.
+func askForPasswordReset(s *session, op *client.Op) error {
+	link, err := s.ask("Link", "link", "paste the link from the email, or pipe it in")
+	if err != nil {
+		return err
+	}
+
+	password, err := s.newPassword("your account")
+	op.Body = spec.PasswordReset{Token: tokenOfLink(link), Password: password}
+	return err
+}
+
+// tokenOfLink returns the token at the end of a link. A token without a link is returned as it is.
+func tokenOfLink(link string) string {
+	return strings.TrimSpace(link[strings.LastIndexByte(link, '=')+1:])
 }
 
 func accountColumns() []output.Column {

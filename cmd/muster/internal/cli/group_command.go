@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/slicesx"
 )
 
 // groupLevel is flagLevel for the group commands, whose first argument is a group.
@@ -123,13 +124,13 @@ These commands act on the organization unless you pass --env or --host.`,
 				return slices.DeleteFunc(users, func(u member) bool { return u == user }), nil
 			}),
 			{
-				use:     "confirm ID",
+				use:     "confirm USER",
 				short:   "Confirm the invitation of a user whose account was created after the invitation",
-				example: "  muster group list --invitations\n  muster group confirm 4F1A",
+				example: "  muster group list --invitations\n  muster group confirm anna",
 				route:   "invitations.confirm",
 				variants: []command{{
 					when:  "reject",
-					short: "delete the invitation instead",
+					short: "delete the user's invitations instead",
 					verb:  "delete",
 					route: "invitations.delete"},
 				},
@@ -146,7 +147,12 @@ func noteInvited(s *session, show client.Op, name string) error {
 		return err
 	}
 
-	if slices.ContainsFunc(now.Users, func(u model.User) bool { return u.Username == name && u.Invited }) {
+	member, _ := slicesx.Find(now.Users, func(u model.User) bool { return u.Username == name })
+	switch {
+	case member.Accepted:
+		s.note("%s has accepted, but the account is newer than the invitation. Check in muster group list --invitations "+
+			"that it is the person you meant, and then run muster group confirm %s.", name, model.ShellWord(name))
+	case member.Invited:
 		s.note("%s is invited, and must accept by running muster account accept %s. Check the spelling, because Muster "+
 			"does not reveal whether the user exists.", name, now.Organization)
 	}

@@ -92,7 +92,6 @@ user opens it in a browser, or pastes it into muster account mfa enroll.`,
 // askForEnrollmentLink completes the request of "muster account mfa enroll".
 func askForEnrollmentLink(s *session, op *client.Op) error {
 	link, err := s.ask("Link", "link", "paste the link from your administrator")
-	token := link[strings.LastIndexByte(link, '=')+1:]
-	op.Body = spec.EnrollmentLink{Token: strings.TrimSpace(token)}
+	op.Body = spec.EnrollmentLink{Token: tokenOfLink(link)}
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
@@ -47,6 +48,11 @@ func orgCommand() command {
 		f.Bool("populate", false, "also create a first environment, platform, distribution and application")
 	})
 
+	remove := orgs.delete().withFlags(func(f *pflag.FlagSet) {
+		f.Bool("keep-machines", false, "delete the organization even if it has machines, which keep running without Muster")
+	})
+	remove.long = deleteOrganizationHelp
+
 	return command{
 		use:     "org",
 		short:   "Manage organizations, which keep teams or customers separate",
@@ -59,7 +65,7 @@ func orgCommand() command {
 			show.or(showKeys),
 			create,
 			orgs.edit(),
-			orgs.delete(),
+			remove,
 			{
 				use:     "suspend ORGANIZATION",
 				short:   "Lock out an organization's users and API keys, and hold its pending work",
@@ -79,10 +85,37 @@ func orgCommand() command {
 				route: "suspensions.delete",
 				send:  noteSuspension("resumed"),
 			},
+			appointCommand(),
 			quotaCommand(),
 			rotateKeysCommand(),
 			organizationLoginPolicyCommand(),
 		},
+	}
+}
+
+const deleteOrganizationHelp = `Delete an organization with its configuration, secrets and history. This can't be undone, so export
+the organization first if you may need it again.
+
+Nothing changes on its hosts, and no machine is destroyed. The agents are disconnected for good. If
+the organization has machines, pass --keep-machines to confirm that they keep running.
+
+A cluster administrator can delete a suspended organization without being a member of it.`
+
+func appointCommand() command {
+	return command{
+		use:   "appoint ORGANIZATION USER",
+		short: "Appoint an administrator for an organization that has none",
+		long: `Appoint an administrator for an organization that has none, for example because the last one's
+account is disabled. You must be a cluster administrator. The appointment is recorded in the audit
+logs of both the cluster and the organization.`,
+		example: "  muster org appoint acme anna",
+		route:   "administrators.appoint",
+		extra:   1,
+		request: func(s *session, op *client.Op) error {
+			op.Body = spec.Appointment{Username: s.args[1]}
+			return nil
+		},
+		send: reports("appointed an administrator for organization %s"),
 	}
 }
 
@@ -171,7 +204,7 @@ const suspendHelp = `Suspend an organization. You must be a cluster administrato
 Requests from the organization's users and API keys are refused with your reason, and their SSH
 sessions and consoles end. Changes, commands, workflows, rollouts, provisioning and notifications
 wait until you run muster org resume. Machines keep running, and finish the work that they have
-already received.
+already received. The organization's administrators can still run muster export.
 
 To change the reason, run the command again. To see which organizations are suspended, run
 muster org quota --all.`

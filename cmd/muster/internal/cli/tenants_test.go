@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -53,4 +54,55 @@ func TestAdministratorOfAnOrganizationListsOnlyItsUsage(t *testing.T) {
 	if _, stderr, code := sh.run("report usage gone"); code == 0 || !strings.Contains(stderr, "no organization") {
 		t.Errorf("%d %s", code, stderr)
 	}
+}
+
+func TestOperatorRescuesAndDeletesACustomersOrganization(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	password := sh.file("password", "a long password")
+	sh.ok("org create shop")
+	for _, user := range []string{"olga", "ben"} {
+		sh.ok("user create " + user + " --new-password-file " + password)
+	}
+
+	sh.ok("group add admin olga")
+	sh.ok("group remove admin admin")
+	for line, advice := range map[string]string{
+		"org delete shop --yes":  "run muster org suspend first",
+		"user delete olga --yes": "run muster org appoint",
+		"org appoint shop ben":   "muster group add admin ben",
+	} {
+		if _, stderr, code := sh.run(line); code == 0 || !strings.Contains(stderr, advice) {
+			t.Errorf("%s: %d %s", line, code, stderr)
+		}
+	}
+
+	sh.ok("user disable olga")
+	sh.ok("org appoint shop ben")
+	sh.ok("org suspend shop --reason unpaid")
+	sh.ok("export " + filepath.Join(sh.dir, "exported") + " --user ben --password-file " + password)
+	sh.ok("org delete shop --yes")
+	sh.ok("org create shop")
+}
+
+func TestEarlyInvitationSaysWhoMustConfirmIt(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	password := sh.file("password", "a long password")
+	sh.ok("org create acme")
+	sh.ok("group add users newt")
+	sh.ok("user create newt --new-password-file " + password)
+
+	asNewt := " --user newt --password-file " + password
+	stdout, stderr, code := sh.run("account accept acme" + asNewt)
+	if code != exitWaitOver || strings.Contains(stdout, "Accepted") || !strings.Contains(stderr, "muster group confirm newt") {
+		t.Errorf("accepting: %d %s%s", code, stdout, stderr)
+	}
+
+	if _, notes, _ := sh.run("group add users newt"); !strings.Contains(notes, "muster group confirm newt") {
+		t.Errorf("adding again: %s", notes)
+	}
+
+	sh.ok("group confirm newt")
+	sh.ok("env list --org acme" + asNewt)
 }

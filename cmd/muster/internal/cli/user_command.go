@@ -76,7 +76,7 @@ func credentialCommands() []command {
 				f.Bool("admin", false, "make the user a cluster administrator, who manages users, organizations and the cluster")
 			},
 			request: func(s *session, op *client.Op) error {
-				secret, err := s.newPassword()
+				secret, err := s.newPassword(s.args[0])
 				op.Body = map[string]any{
 					"username": s.args[0],
 					"password": secret,
@@ -95,7 +95,7 @@ func credentialCommands() []command {
 			route:   "users.password",
 			flags:   password,
 			request: func(s *session, op *client.Op) error {
-				secret, err := s.newPassword()
+				secret, err := s.newPassword(s.args[0])
 				if err != nil {
 					return err
 				}
@@ -140,8 +140,9 @@ func credentialCommands() []command {
 	}
 }
 
-// newPassword returns the password in --new-password-file. Without that flag, it asks twice on the terminal.
-func (s *session) newPassword() (string, error) {
+// newPassword returns the password in --new-password-file. Without that flag, it asks twice on the terminal,
+// with the name of the account in the prompt.
+func (s *session) newPassword(account string) (string, error) {
 	if file := s.text("new-password-file"); file != "" {
 		return readSecret(file)
 	}
@@ -151,7 +152,7 @@ func (s *session) newPassword() (string, error) {
 		return "", usagef("the new password is missing: %s", hint)
 	}
 
-	password, err := s.ask("New password for "+s.args[0], "password", hint)
+	password, err := s.ask("New password for "+account, "password", hint)
 	if err != nil {
 		return "", err
 	}
