@@ -118,8 +118,9 @@ func isScreen(path string) bool {
 	case parts[0] == "account" || parts[0] == "users":
 		return len(parts) <= 2
 	default:
-		return slices.Contains([]string{"cluster", "organizations", "audit", "api/docs", "register", "confirm"},
-			strings.Join(parts, "/"))
+		return slices.Contains([]string{
+			"cluster", "organizations", "organizations/new", "audit", "api/docs", "register", "confirm", "reset-password",
+		}, strings.Join(parts, "/"))
 	}
 }
 

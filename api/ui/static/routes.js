@@ -48,17 +48,22 @@ const routes = [
   ["/cluster", "cluster", "Cluster"],
   ["/users/:name?", "users", "Users"],
   ["/organizations", "organizations", "Users"],
+  ["/organizations/new", "organization-new"],
   ["/audit", "audit", "Users"],
   ["/api/docs", "documentation"],
   ["/register", "register"],
   ["/confirm", "register"],
+  ["/reset-password", "reset-password"],
 ];
+
+/** These screens need no session. */
+const publicScreens = ["register", "reset-password", "documentation"];
 
 /** route is {screen, section, params, isPublic} of the current URL. An unknown URL has no screen. */
 export const route = computed(() => {
   for (const [pattern, screen, section] of routes) {
     const params = match(pattern, pathname.value);
-    if (params) return { screen, section, params, isPublic: ["register", "documentation"].includes(screen) };
+    if (params) return { screen, section, params, isPublic: publicScreens.includes(screen) };
   }
   return { params: {} };
 });

@@ -78,8 +78,8 @@ export function editDocument({ path, query = {}, toForm = (doc) => doc, toDocume
   }, showFailure);
 }
 
-/** deletion returns the item of a menu that deletes the object at a path. */
-export function deletion({ verb = "Delete", what, path, ...form }) {
+/** deletion returns the item of a menu that deletes the object at a path, or sends another request. */
+export function deletion({ verb = "Delete", what, path = "", ...form }) {
   const run = () =>
     confirmWrite({ title: `${verb} ${what}`, verb, danger: true, request: { method: "DELETE", path }, ...form });
   return { label: verb, danger: true, run };

@@ -75,6 +75,7 @@ function Breadcrumbs() {
     return href ? html`<a class="crumb" href=${href}>${label}</a>` : html`<span class="crumb">${label}</span>`;
   };
   const others = organizations.value.map((name) => ({ label: name, href: orgURL(name) }));
+  if (account.value.mayCreateOrganization) others.push({ label: "New organization", href: "/organizations/new" });
   const parts = [
     params.org && menu(params.org, others),
     section && menu(section, sections(organization.value)),

@@ -8,11 +8,11 @@ import { Brand } from "./icon.js";
 
 /**
  * SignInForm asks for the password, and then for a one-time code if the account needs one. known is the user who signs
- * in again.
+ * in again, and suggested only fills in the name.
  */
-export function SignInForm({ known, children }) {
+export function SignInForm({ known, suggested = "", children }) {
   const { oidc } = loginMethods.value;
-  const [username, setUsername] = useState(known ?? "");
+  const [username, setUsername] = useState(known ?? suggested);
   const [password, setPassword] = useState("");
   const [code, setCode] = useState(account.value?.totp ? "" : null);
   const [error, setError] = useState(known ? "" : signInLink.value.error);
@@ -115,6 +115,7 @@ export const SignIn = () => html`
           : html`<${SignInForm}><h1>Sign in</h1><//>`
       }
     </section>
+    ${loginMethods.value.passwordReset && html`<a class="link" href="/reset-password">Forgot your password?</a>`}
     ${loginMethods.value.registration && html`<a class="link" href="/register">Create an account</a>`}
   </main>
 `;

@@ -1,8 +1,8 @@
-import { apiPath } from "../api.js";
+import { apiPath, orgPath } from "../api.js";
 import { textField } from "../schema.js";
 import { loadAccount } from "../session.js";
 import { command } from "../text.js";
-import { openForm } from "./admin-form.js";
+import { deletion, openForm } from "./admin-form.js";
 import { confirmWrite } from "./write.js";
 
 /** suspension returns the item of a menu that suspends an organization. */
@@ -33,4 +33,16 @@ export function resumption(name) {
       onDone: loadAccount,
     });
   return { label: "Resume", run };
+}
+
+/** organizationDeletion returns the item of a menu that deletes an organization, and leaves its machines running. */
+export function organizationDeletion(name, onDone) {
+  return deletion({
+    what: `organization ${name}`,
+    text: "Its configuration, secrets and history are deleted for good, and its agents are disconnected. Nothing changes on its hosts, and its machines keep running.",
+    request: { method: "DELETE", path: orgPath(name), query: { keep_machines: true } },
+    typeName: name,
+    command: command("org", "delete", name, { "keep-machines": true }),
+    onDone,
+  });
 }

@@ -1,34 +1,17 @@
-import { html, useLayoutEffect, useState } from "../vendor/preact.js";
+import { html, useLayoutEffect } from "../vendor/preact.js";
 import { preferences } from "../preferences.js";
 import { navigate, orgURL } from "../router.js";
 import { organization } from "../routes.js";
-import { account, loadAccount } from "../session.js";
-import { command } from "../text.js";
-import { Field } from "../parts/field.js";
+import { account } from "../session.js";
 import { Card, EmptyState, Page } from "../parts/page.js";
-import { WriteForm } from "../parts/write.js";
+import { OrganizationForm } from "./organization-new.js";
 
-function FirstOrganization() {
-  const [name, setName] = useState("");
-  const request = name ? { method: "POST", path: "/organizations/", query: { populate: true }, body: { name } } : null;
-  return html`
-    <${Card} class="guide" title="Create your organization">
-      <${WriteForm}
-        request=${request}
-        verb="Create organization"
-        command=${command("org", "create", name, { populate: true })}
-        onDone=${loadAccount}
-      >
-        <${Field}
-          label="Name"
-          help="An organization has its own hosts, applications and people."
-          value=${name}
-          onInput=${setName}
-        />
-      <//>
-    <//>
-  `;
-}
+const FirstOrganization = () => html`
+  <div class="stack">
+    <${OrganizationForm} />
+    <p class="guide muted">To join an existing one instead, <a class="link" href="/account">view your invitations</a>.</p>
+  </div>
+`;
 
 const NoOrganization = () => html`
   <${Card}>
@@ -49,6 +32,6 @@ export default function Home() {
   if (org) return null;
   return html`
     <${Page} title="Welcome to Muster" command="muster org list" />
-    <${account.value.admin ? FirstOrganization : NoOrganization} />
+    <${account.value.mayCreateOrganization ? FirstOrganization : NoOrganization} />
   `;
 }

@@ -1,7 +1,9 @@
 import { html, useEffect } from "../vendor/preact.js";
 import { orgURL } from "../router.js";
 import { account, loadAccount, organizations } from "../session.js";
+import { command } from "../text.js";
 import { button } from "../parts/admin.js";
+import { CommandLine } from "../parts/copy.js";
 import { Card, EmptyState, Page } from "../parts/page.js";
 import { resumption } from "../parts/suspension.js";
 import { Time } from "../parts/time.js";
@@ -11,7 +13,7 @@ const askEveryMs = 5000;
 /**
  * Suspended shows the reason of a suspension. No events arrive during it, so it asks whether the suspension has ended.
  */
-function Suspended({ organization, reason, since }) {
+function Suspended({ organization, reason, since, mayExport }) {
   useEffect(() => {
     const timer = setInterval(() => document.hidden || loadAccount().catch(() => {}), askEveryMs);
     return () => clearInterval(timer);
@@ -23,6 +25,13 @@ function Suspended({ organization, reason, since }) {
         <p class="muted">
           Suspended <${Time} value=${since} />. Its machines keep running, and its work waits until it is resumed.
         </p>
+        ${
+          mayExport &&
+          html`
+            <p class="muted">As its administrator, you can still export its configuration and secrets:</p>
+            <${CommandLine} text=${command("export", "DIR", { org: organization, "with-secrets": true })} />
+          `
+        }
         ${button(account.value.admin && resumption(organization), "primary")}
         ${organizations.value.slice(0, 5).map((name) => html`<a class="btn" href=${orgURL(name)}>Go to ${name}</a>`)}
       <//>

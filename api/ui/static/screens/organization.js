@@ -5,13 +5,14 @@ import { textField } from "../schema.js";
 import { account, may } from "../session.js";
 import { command, sentence } from "../text.js";
 import { button, Option, OrganizationPage } from "../parts/admin.js";
-import { deletion, editDocument } from "../parts/admin-form.js";
+import { editDocument } from "../parts/admin-form.js";
 import { editDriftMode } from "../parts/drift-mode.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Card } from "../parts/page.js";
 import { editQuota, limits, usageOf } from "../parts/quota.js";
 import { Screen } from "../parts/screen.js";
 import { SiteTag } from "../parts/site.js";
+import { organizationDeletion } from "../parts/suspension.js";
 import { Time } from "../parts/time.js";
 import { UsageCard } from "../parts/usage.js";
 import { wavesFields, wavesText } from "../parts/waves.js";
@@ -71,13 +72,7 @@ function EncryptionKey({ org }) {
 }
 
 function Data({ org }) {
-  const remove = deletion({
-    what: `organization ${org}`,
-    path: orgPath(org),
-    typeName: org,
-    command: command("org", "delete", org),
-    onDone: () => location.assign("/"),
-  });
+  const remove = organizationDeletion(org, () => location.assign("/"));
   return html`
     <${Card} title="Data">
       <${EncryptionKey} org=${org} />

@@ -10,7 +10,7 @@ import { deletion, openForm } from "../parts/admin-form.js";
 import { List } from "../parts/list.js";
 import { EmptyState, Page } from "../parts/page.js";
 import { editQuota, limits, SiteTabs, usageOf } from "../parts/quota.js";
-import { resumption, suspension } from "../parts/suspension.js";
+import { organizationDeletion, resumption, suspension } from "../parts/suspension.js";
 import { UsageCard } from "../parts/usage.js";
 
 function addOrganization() {
@@ -24,13 +24,30 @@ function addOrganization() {
   });
 }
 
+function appointment(name) {
+  const description =
+    "This works only if the organization has no administrator. Its audit log records the appointment.";
+  const run = () =>
+    openForm({
+      title: `Appoint an administrator for ${name}`,
+      verb: "Appoint administrator",
+      fields: { username: textField("User name", { required: true, description }) },
+      request: (body) => ({ method: "PUT", path: apiPath("administrators", name), body }),
+      command: ({ username }) => command("org", "appoint", name, username),
+      onDone: loadAccount,
+    });
+  return { label: "Appoint administrator", run };
+}
+
 function actionsOf(use) {
   const name = use.organization;
   const reset = { verb: "Reset", what: `the quota of ${name} to the default`, path: apiPath("quotas", name) };
   return [
     editQuota(use),
     !use.default && deletion({ ...reset, command: command("org", "quota", name, { reset: true }) }),
+    appointment(name),
     use.suspended ? resumption(name) : suspension(name),
+    use.suspended && organizationDeletion(name, loadAccount),
   ];
 }
 

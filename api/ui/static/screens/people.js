@@ -145,7 +145,7 @@ function Invitations({ org }) {
         text: `This account is newer than the invitation. Confirm it only if you meant ${fullname ?? username} (${email ?? "no email address"}).`,
         verb: "Confirm",
         request: { method: "PUT", path: `${path}/_confirm` },
-        command: command("group", "confirm", uuid, { org }),
+        command: command("group", "confirm", username, { org }),
       });
     const withdraw = {
       verb: "Withdraw",

@@ -1,17 +1,12 @@
-import { html, useState } from "../vendor/preact.js";
-import { send } from "../api.js";
+import { html, useEffect, useState } from "../vendor/preact.js";
 import { navigate, pathname } from "../router.js";
 import { textField } from "../schema.js";
-import { loginMethods } from "../session.js";
+import { account, loginMethods } from "../session.js";
 import { command } from "../text.js";
 import { DirectForm } from "../parts/admin-form.js";
 import { newPassword } from "../parts/credentials.js";
-import { Brand } from "../parts/icon.js";
-
-const post = (path, body) => send({ method: "POST", path, body, anonymous: true });
-
-const Message = ({ title, children }) =>
-  html`<div class="form" role="status"><h1>${title}</h1><p>${children}</p></div>`;
+import { GuestPage, Message, post, useLinkToken } from "../parts/guest.js";
+import { SignInForm } from "../parts/sign-in.js";
 
 function Registration() {
   if (!loginMethods.value.registration) {
@@ -36,28 +31,38 @@ function Registration() {
   `;
 }
 
+/** FirstSignIn follows the confirmation, which proves access to a mailbox but not knowledge of the password. */
+function FirstSignIn({ username }) {
+  const isSignedIn = account.value?.username === username;
+  useEffect(() => void (isSignedIn && navigate("/", { replace: true })), [isSignedIn]);
+  return html`
+    <${SignInForm} suggested=${username}>
+      <h1>Your account is ready</h1>
+      <p class="muted">You can now sign in as ${username}.</p>
+    <//>
+  `;
+}
+
 function Confirmation() {
+  const linkToken = useLinkToken();
   const [user, setUser] = useState(null);
-  if (user) return html`<${Message} title="Your account is ready">You can now sign in as ${user.username}.<//>`;
-  const fields = { token: textField("Token", { required: true, code: true }) };
-  const submit = ({ token }) => post("/account/_confirm", { token: token.trim() }).then(({ data }) => setUser(data));
+  if (user) return html`<${FirstSignIn} username=${user.username} />`;
+  // Even a link needs a click, because mail filters open links too.
+  const fields = linkToken ? {} : { token: textField("Token", { required: true, code: true }) };
+  const submit = ({ token }) =>
+    post("/account/_confirm", { token: linkToken || token.trim() }).then(({ data }) => setUser(data));
+  const help = linkToken
+    ? "Confirm only if you have registered this account yourself."
+    : "Open the link in your email, or enter its token. If this cluster doesn't send email, ask its administrator for the token.";
   return html`
     <${DirectForm} fields=${fields} verb="Confirm" submit=${submit} command=${command("account", "confirm")}>
       <h1>Confirm your account</h1>
-      <p class="muted">
-        Enter the token from your email. If this cluster doesn't send email, ask its administrator for the token.
-      </p>
+      <p class="muted">${help}</p>
     <//>
   `;
 }
 
 /** Register creates an account in two steps. It needs no session. */
 export default function Register() {
-  return html`
-    <main class="gate">
-      <${Brand} />
-      <section class="card"><${pathname.value === "/confirm" ? Confirmation : Registration} /></section>
-      <a class="link" href="/">Sign in</a>
-    </main>
-  `;
+  return html`<${GuestPage}><${pathname.value === "/confirm" ? Confirmation : Registration} /><//>`;
 }
