@@ -406,6 +406,33 @@ func TestPublishedClient(t *testing.T) {
 	}
 }
 
+func TestPublishedClientCreatesAnOrganizationAsAnOrdinaryUser(t *testing.T) {
+	dir := testenv.PublishedClient(t)
+	nodes, err := site.StartChecked(t, site.Config{
+		Bin:   testenv.Programs(t),
+		Dir:   t.TempDir(),
+		Nodes: 1,
+		Args:  []string{"--open-registration", "--user-organizations", "1"},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	t.Cleanup(func() { _ = nodes.Stop() })
+	node := nodes.Nodes[0]
+	if _, err := site.SignUp(t.Context(), node.API(), node.Log, "anna", "anna-password"); err != nil {
+		t.Fatal(err)
+	}
+
+	const asAnna = "--user|anna|--pass|anna-password|"
+	newComodit(t, dir, node.API(), nodes.AdminPasswordFile()).play(once(
+		[2]string{asAnna + `organizations|add|-p|-j|{"name": "shop"}`, "Name: shop"},
+		[2]string{asAnna + "organizations|list", "shop"},
+		[2]string{asAnna + `organizations|add|-j|{"name": "second"}`, "you have reached that limit"},
+		[2]string{"organizations|show|shop", "no organization"},
+	))
+}
+
 // The published client's library creates, uses and deletes a host.
 func TestPublishedClientLibrary(t *testing.T) {
 	dir := testenv.PublishedClient(t)

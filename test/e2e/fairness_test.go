@@ -40,6 +40,8 @@ type quiet struct {
 	events chan struct{} // one for each event at the webhook
 	port   int
 	users  int
+
+	attackerRegisters bool // the attacker signs up and creates the hostile organization
 }
 
 // TestHostileOrganizationDelaysNoOther measures how long the changes, events and logins of an organization take, first
@@ -51,7 +53,19 @@ type quiet struct {
 // requests than may run, but not so many that answering them takes all processors, which the three nodes share in this
 // test. The test is about Muster's scheduling, not the kernel's.
 func TestHostileOrganizationDelaysNoOther(t *testing.T) {
-	q := newQuiet(t, site.Config{Prefix: []string{"env", "GOGC=100"}})
+	measureAttack(t, newQuiet(t, site.Config{Prefix: []string{"env", "GOGC=100"}}))
+}
+
+func TestSelfRegisteredUserDelaysNoOtherOrganization(t *testing.T) {
+	q := newQuiet(t, site.Config{
+		Prefix: []string{"env", "GOGC=100"},
+		Args:   []string{"--open-registration", "--user-organizations", "1"},
+	})
+	q.attackerRegisters = true
+	measureAttack(t, q)
+}
+
+func measureAttack(t *testing.T, q *quiet) {
 	before := q.measure()
 	for _, n := range q.site.Nodes {
 		t.Logf("%s took %d MiB on a quiet cluster", n.Name, resident(t, n.Pid())>>20)
@@ -203,11 +217,33 @@ func (r *rig) hostileOrganization() map[string]string {
 	return org
 }
 
+// hostileUserOrganization is like hostileOrganization, but the attacker registers and creates the organization.
+func (r *rig) hostileUserOrganization() map[string]string {
+	r.t.Helper()
+	node := r.site.Nodes[0]
+	stranger, err := site.SignUp(r.ctx, node.API(), node.Log, hostileUser, hostilePass)
+	must(r.t, err)
+
+	// The test prepares the attack with the cluster administrator's client.
+	own := tenant{r, hostileOrg, stranger}
+	own.do("organizations.create", `{"name": "`+hostileOrg+`"}`)
+	own.do("environments.create", `{"name": "e"}`)
+	own.do("hosts.create", `{"name": "h"}`, "env", "e")
+	own.do("groups.update", `{"users": [{"username": "`+hostileUser+`"}, {"username": "admin"}]}`, "group", "admin")
+	r.call(client.Op{Name: "account.invitations.accept", Params: map[string]string{"organization": hostileOrg}}, nil)
+	return map[string]string{"org": hostileOrg, "env": "e", "host": "h"}
+}
+
 // attack creates the hostile organization and starts its process. The returned function ends it, and checks that each
 // attack took place.
 func (q *quiet) attack() (stop func()) {
 	q.t.Helper()
-	org := q.hostileOrganization()
+	create := q.hostileOrganization
+	if q.attackerRegisters {
+		create = q.hostileUserOrganization
+	}
+
+	org := create()
 	hanging, err := net.Listen("tcp", "127.0.0.1:0") // connections are made by the kernel, and nobody answers
 	if err != nil {
 		q.t.Fatal(err)

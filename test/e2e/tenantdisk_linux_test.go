@@ -18,11 +18,16 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/test/lab/guest"
+	"github.com/muster-hq/muster/test/site"
 )
 
 // One organization uploads files until the server refuses them. Another one keeps working, and deleting the first
 // frees the disk within minutes, although checkpoints have its files.
-func TestOneOrganizationFillsTheDisk(t *testing.T) {
+func TestOneOrganizationFillsTheDisk(t *testing.T) { fillDisk(t, false) }
+
+func TestSelfRegisteredUserFillsTheDisk(t *testing.T) { fillDisk(t, true) }
+
+func fillDisk(t *testing.T, greedyRegisters bool) {
 	t.Parallel()
 	disk := t.TempDir()
 	if err := unix.Mount("tmpfs", disk, "tmpfs", 0, "size=512m"); err != nil {
@@ -41,7 +46,9 @@ func TestOneOrganizationFillsTheDisk(t *testing.T) {
 		return ((fs.Blocks-fs.Bfree)*uint64(fs.Bsize) - uint64(log.Blocks)*512) >> 20
 	}
 
-	n := newNode(t, "n1", "--data", data, "--raft-snapshot-mib", "16", "--local-backup-every", "10s")
+	n := newNode(t, "n1", "--data", data, "--raft-snapshot-mib", "16", "--local-backup-every", "10s",
+		"--open-registration", "--user-organizations", "1",
+		"--user-quota", "applications=2000,requestsPerSecond=100000,bytesPerSecond=1000000000")
 	n.data = data
 	n.start().waitLogin(n.passwordFile())
 	var warnings []string
@@ -54,8 +61,14 @@ func TestOneOrganizationFillsTheDisk(t *testing.T) {
 	must(t, err)
 
 	ctx := t.Context()
-	for _, org := range []string{"greedy", "modest"} {
-		must(t, c.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": org}}, nil))
+	owners := map[string]*client.Client{"greedy": c, "modest": c}
+	if greedyRegisters {
+		owners["greedy"], err = site.SignUp(ctx, n.api(), n.Log, "mallory", "mallory-password")
+		must(t, err)
+	}
+
+	for org, owner := range owners {
+		must(t, owner.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": org}}, nil))
 	}
 
 	quota := map[string]int{"bytes": 1 << 30}
@@ -68,13 +81,13 @@ func TestOneOrganizationFillsTheDisk(t *testing.T) {
 
 	upload := func(org, name string, size int) error {
 		app := model.Application{Name: name, Files: []model.File{{Name: "f", Path: "/f"}}}
-		if _, err := c.CreateApplication(ctx, org, app); err != nil {
+		if _, err := owners[org].CreateApplication(ctx, org, app); err != nil {
 			return err
 		}
 
 		random := make([]byte, size*3/4)
 		_, _ = rand.Read(random)
-		return c.UploadApplicationFile(ctx, org, name, "f", base64.StdEncoding.AppendEncode(nil, random))
+		return owners[org].UploadApplicationFile(ctx, org, name, "f", base64.StdEncoding.AppendEncode(nil, random))
 	}
 
 	for _, size := range []int{4 << 20, 100 << 10, 10 << 10} {
@@ -98,7 +111,8 @@ func TestOneOrganizationFillsTheDisk(t *testing.T) {
 	})
 
 	start := time.Now()
-	must(t, c.Call(ctx, client.Op{Name: "organizations.delete", Params: map[string]string{"org": "greedy"}}, nil))
+	deletion := client.Op{Name: "organizations.delete", Params: map[string]string{"org": "greedy"}}
+	must(t, owners["greedy"].Call(ctx, deletion, nil))
 	must(t, poll.Wait(ctx, "the disk to be freed", 5*time.Minute, func(context.Context) (bool, error) {
 		if used := usedMiB(); used > full/2 {
 			return false, fmt.Errorf("%d of %d MiB are still in use", used, full)

@@ -44,13 +44,25 @@ type Lab struct {
 	signIn sync.Mutex
 
 	commands sync.Map // the command lines that were checked
+
+	resolverRules string // in the syntax of Chromium's --host-resolver-rules
 }
 
 // NewLab returns a lab, which the caller must close.
 func NewLab() *Lab {
 	l := &Lab{stopBrowser: func() {}, stopServer: func() {}, removeFarmServer: func() {}}
+	l.resolverRules = "MAP *.test 127.0.0.1"
 	l.browser = sync.OnceValues(l.startBrowser)
 	l.farmServer = sync.OnceValues(l.buildFarmServer)
+	return l
+}
+
+// NewLabFor returns a lab whose browser reaches a load balancer at the same address as its guests do. The lab is closed
+// when the test ends.
+func NewLabFor(t testing.TB, balancer *production.Balancer) *Lab {
+	l := NewLab()
+	l.resolverRules = "MAP " + balancer.Host.Address + " " + balancer.ForwardFromLoopback(t)
+	t.Cleanup(l.Close)
 	return l
 }
 
@@ -101,7 +113,7 @@ func (l *Lab) startBrowser() (context.Context, error) {
 		chromedp.NoSandbox, chromedp.DisableGPU,
 		chromedp.WSURLReadTimeout(2*time.Minute), chromedp.Flag("disable-component-update", true),
 		chromedp.Flag("no-proxy-server", true), chromedp.Flag("ignore-certificate-errors-spki-list", pin),
-		chromedp.Flag("font-render-hinting", "none"), chromedp.Flag("host-resolver-rules", "MAP *.test 127.0.0.1"))
+		chromedp.Flag("font-render-hinting", "none"), chromedp.Flag("host-resolver-rules", l.resolverRules))
 	allocator, stop := chromedp.NewExecAllocator(context.Background(), options...)
 
 	// chromedp would log an error for each event type that only newer browsers send.

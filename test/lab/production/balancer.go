@@ -163,14 +163,20 @@ func (b *Balancer) Dial(_ context.Context, _, address string) (net.Conn, error) 
 // Cluster, can't reach those URLs. Call it before Start.
 func (b *Balancer) ExposeOnLoopback(t testing.TB) {
 	t.Helper()
+	address := b.ForwardFromLoopback(t)
+	b.URL = "https://" + address
+	if b.BusURL != "" {
+		b.BusURL = "amqps://" + address
+	}
+}
+
+// ForwardFromLoopback returns a loopback address outside the network that leads to the load balancer. Unlike
+// ExposeOnLoopback, it leaves the cluster's public URLs as guests need them.
+func (b *Balancer) ForwardFromLoopback(t testing.TB) (address string) {
+	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	t.Cleanup(func() { _ = listener.Close() })
-
-	b.URL = "https://" + listener.Addr().String()
-	if b.BusURL != "" {
-		b.BusURL = "amqps://" + listener.Addr().String()
-	}
 
 	go func() {
 		for {
@@ -182,6 +188,8 @@ func (b *Balancer) ExposeOnLoopback(t testing.TB) {
 			go b.forward(conn)
 		}
 	}()
+
+	return listener.Addr().String()
 }
 
 // forward connects a client to the load balancer, until one of them closes its connection.
