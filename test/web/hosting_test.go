@@ -308,10 +308,13 @@ func (c hostedCluster) expectNothingInherited(machine *guest.Guest, installLine 
 	heir.Org = "bakery"
 	heir.Do("POST", "/organizations/?populate=true", `{"name": "bakery"}`)
 
-	journal := func() string { return machine.MustRun(c.t, "journalctl", "-o", "cat", "-u", "muster-agent") }
-	poll.Until(c.t, "the agent to be refused", func() bool { return strings.Contains(journal(), "refus") })
-	c.t.Log(journal())
+	// A restarted agent tries its identity again at once.
 	machine.MustRun(c.t, "systemctl", "restart", "muster-agent")
+	poll.Until(c.t, "the agent to be refused", func() bool {
+		journal := machine.MustRun(c.t, "journalctl", "-o", "cat", "-u", "muster-agent")
+		sinceRestart := journal[strings.LastIndex(journal, "Starting muster-agent"):]
+		return strings.Contains(sinceRestart, "does not know this agent")
+	})
 
 	// Neither the old identity nor the old token admits a machine.
 	out, err := c.bootFirewalledGuest("oven2").Run("bash", "-c", installLine)
