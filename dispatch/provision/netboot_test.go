@@ -43,8 +43,9 @@ func newRackBeside(other *fixture, organization string) *rack {
 	r := &rack{fixture: &fixture{t: other.t, db: other.db, fake: other.fake, serves: pxe.New()}}
 	r.name = organization
 	r.DriverQueries = r.queries()
-	r.Reach = func(name string) drivers.Reach {
-		return drivers.Reach{NetworkBoot: name != "untrusted", Networks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}
+	r.Reach = func(org *model.OrganizationRow) drivers.Reach {
+		loopback := []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
+		return drivers.Reach{NetworkBoot: org.Name != "untrusted", Networks: loopback}
 	}
 	r.do(func(tx *state.Tx) error {
 		o, err := orchestrate.CreateOrganization(tx, model.Organization{Name: organization}, "", true)

@@ -27,7 +27,7 @@ type DriverQueries struct {
 	MachineToken func(r state.Reader, i *model.MachineRow) (string, error)
 	// ClusterID returns the id that marks the objects that drivers create. A restore may change it.
 	ClusterID func() string
-	// Reach returns what the platforms of an organization may use, by its name; nil: public addresses.
+	// Reach returns what the platforms of an organization may use; nil: public addresses.
 	Reach func(org *model.OrganizationRow) drivers.Reach
 	// Memory bounds what drivers keep of the responses of platforms.
 	Memory *limits.Shares
