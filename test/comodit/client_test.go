@@ -420,7 +420,7 @@ func TestPublishedClientCreatesAnOrganizationAsAnOrdinaryUser(t *testing.T) {
 
 	t.Cleanup(func() { _ = nodes.Stop() })
 	node := nodes.Nodes[0]
-	if _, err := site.SignUp(t.Context(), node.API(), node.Log, "anna", "anna-password"); err != nil {
+	if _, err := site.SignUp(t.Context(), node.API(), node.Output, "anna", "anna-password"); err != nil {
 		t.Fatal(err)
 	}
 

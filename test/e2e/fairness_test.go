@@ -221,7 +221,7 @@ func (r *rig) hostileOrganization() map[string]string {
 func (r *rig) hostileUserOrganization() map[string]string {
 	r.t.Helper()
 	node := r.site.Nodes[0]
-	stranger, err := site.SignUp(r.ctx, node.API(), node.Log, hostileUser, hostilePass)
+	stranger, err := site.SignUp(r.ctx, node.API(), node.Output, hostileUser, hostilePass)
 	must(r.t, err)
 
 	// The test prepares the attack with the cluster administrator's client.

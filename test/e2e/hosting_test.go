@@ -118,7 +118,7 @@ func TestUserOrganizationReachesNoPrivateAddress(t *testing.T) {
 	}
 
 	before := connections.Load()
-	stranger, err := site.SignUp(r.ctx, r.site.Nodes[0].API(), r.site.Nodes[0].Log, "mallory", "mallory-password")
+	stranger, err := site.SignUp(r.ctx, r.site.Nodes[0].API(), r.site.Nodes[0].Output, "mallory", "mallory-password")
 	must(t, err)
 	shop := tenant{r, "shop", stranger}
 	shop.do("organizations.create", `{"name": "shop"}`)

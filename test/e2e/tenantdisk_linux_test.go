@@ -23,11 +23,11 @@ import (
 
 // One organization uploads files until the server refuses them. Another one keeps working, and deleting the first
 // frees the disk within minutes, although checkpoints have its files.
-func TestOneOrganizationFillsTheDisk(t *testing.T) { fillDisk(t, false) }
+func TestOneOrganizationFillsTheDisk(t *testing.T) { fillDiskAsTenant(t, false) }
 
-func TestSelfRegisteredUserFillsTheDisk(t *testing.T) { fillDisk(t, true) }
+func TestSelfRegisteredUserFillsTheDisk(t *testing.T) { fillDiskAsTenant(t, true) }
 
-func fillDisk(t *testing.T, greedyRegisters bool) {
+func fillDiskAsTenant(t *testing.T, greedyRegisters bool) {
 	t.Parallel()
 	disk := t.TempDir()
 	if err := unix.Mount("tmpfs", disk, "tmpfs", 0, "size=512m"); err != nil {
@@ -63,7 +63,7 @@ func fillDisk(t *testing.T, greedyRegisters bool) {
 	ctx := t.Context()
 	owners := map[string]*client.Client{"greedy": c, "modest": c}
 	if greedyRegisters {
-		owners["greedy"], err = site.SignUp(ctx, n.api(), n.Log, "mallory", "mallory-password")
+		owners["greedy"], err = site.SignUp(ctx, n.api(), n.stderr.String, "mallory", "mallory-password")
 		must(t, err)
 	}
 

@@ -394,6 +394,9 @@ func fixedBodies() map[string]any {
 		"DiscoveryRequest":    object{"autoAccept": []string{"10.0.0.0/8"}},
 		"UserAccount":         object{"username": "accomplice", "password": password},
 		"Password":            object{"password": password},
+		"Appointment":         object{"username": attackerName},
+		"ForgottenPassword":   object{"account": "admin"},
+		"PasswordReset":       object{"token": "guessed", "password": password},
 
 		"AcceptRequest": object{}, "RejectRequest": object{}, "User": object{},
 		"Quota": object{}, "Suspension": object{}, "JoinTokenRequest": object{}, "LeaderRequest": object{},

@@ -203,6 +203,12 @@ func (p *Process) DumpGoroutines() {
 	}
 }
 
+// Output returns everything that the program has written, or "" if it has not started.
+func (p *Process) Output() string {
+	b, _ := os.ReadFile(p.Log)
+	return string(b)
+}
+
 // Tail returns the end of the output, for an error message.
 func (p *Process) Tail() string {
 	b, _ := os.ReadFile(p.Log)

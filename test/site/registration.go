@@ -3,15 +3,14 @@ package site
 import (
 	"context"
 	"fmt"
-	"os"
 	"regexp"
 
 	"github.com/muster-hq/muster/api/client"
 )
 
 // SignUp registers and confirms an account at a node with --open-registration, and returns a client for that account.
-// The node must have no mail server, so that it writes the confirmation token to logFile.
-func SignUp(ctx context.Context, apiURL, logFile, user, password string) (*client.Client, error) {
+// The node must have no mail server, so that it writes the confirmation token to its log.
+func SignUp(ctx context.Context, apiURL string, log func() string, user, password string) (*client.Client, error) {
 	guest, err := client.New(client.Config{URL: apiURL})
 	if err != nil {
 		return nil, err
@@ -22,17 +21,12 @@ func SignUp(ctx context.Context, apiURL, logFile, user, password string) (*clien
 		return nil, fmt.Errorf("register %s: %w", user, err)
 	}
 
-	log, err := os.ReadFile(logFile)
-	if err != nil {
-		return nil, err
-	}
-
-	token := regexp.MustCompile(`username\W+` + regexp.QuoteMeta(user) + `\W+token\W+(\w+)`).FindSubmatch(log)
+	token := regexp.MustCompile(`username\W+` + regexp.QuoteMeta(user) + `\W+token\W+(\w+)`).FindStringSubmatch(log())
 	if token == nil {
-		return nil, fmt.Errorf("%s has no token for %s", logFile, user)
+		return nil, fmt.Errorf("the node's log has no token for %s", user)
 	}
 
-	confirmation := map[string]string{"token": string(token[1])}
+	confirmation := map[string]string{"token": token[1]}
 	if err := guest.Call(ctx, client.Op{Name: "account.confirm", Body: confirmation}, nil); err != nil {
 		return nil, fmt.Errorf("confirm %s: %w", user, err)
 	}
