@@ -222,7 +222,7 @@ func acceptInvitations(s *session, op client.Op) error {
 		return err
 	}
 
-	unconfirmed, err := model.Decode[struct{ Items []model.Invitation }](doc)
+	unconfirmed, err := model.Decode[spec.List[model.Invitation]](doc)
 	if err != nil {
 		return err
 	}

@@ -60,7 +60,7 @@ func TestOperatorRescuesAndDeletesACustomersOrganization(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t)
 	password := sh.file("password", "a long password")
-	sh.ok("org create shop")
+	sh.ok("org create acme")
 	for _, user := range []string{"olga", "ben"} {
 		sh.ok("user create " + user + " --new-password-file " + password)
 	}
@@ -68,9 +68,9 @@ func TestOperatorRescuesAndDeletesACustomersOrganization(t *testing.T) {
 	sh.ok("group add admin olga")
 	sh.ok("group remove admin admin")
 	for line, advice := range map[string]string{
-		"org delete shop --yes":  "run muster org suspend first",
+		"org delete acme --yes":  "run muster org suspend first",
 		"user delete olga --yes": "run muster org appoint",
-		"org appoint shop ben":   "muster group add admin ben",
+		"org appoint acme ben":   "muster group add admin ben",
 	} {
 		if _, stderr, code := sh.run(line); code == 0 || !strings.Contains(stderr, advice) {
 			t.Errorf("%s: %d %s", line, code, stderr)
@@ -78,11 +78,11 @@ func TestOperatorRescuesAndDeletesACustomersOrganization(t *testing.T) {
 	}
 
 	sh.ok("user disable olga")
-	sh.ok("org appoint shop ben")
-	sh.ok("org suspend shop --reason unpaid")
+	sh.ok("org appoint acme ben")
+	sh.ok("org suspend acme --reason unpaid")
 	sh.ok("export " + filepath.Join(sh.dir, "exported") + " --user ben --password-file " + password)
-	sh.ok("org delete shop --yes")
-	sh.ok("org create shop")
+	sh.ok("org delete acme --yes")
+	sh.ok("org create acme")
 }
 
 func TestEarlyInvitationSaysWhoMustConfirmIt(t *testing.T) {
