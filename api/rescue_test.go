@@ -68,6 +68,10 @@ func TestOperatorDeletesOnlyASuspendedOrganization(t *testing.T) {
 		}
 	}
 
+	if plan := s.raw("DELETE", inAcme+"?dry_run=true", ""); !strings.Contains(plan.body, "organization.deleted") {
+		t.Errorf("the plan of the deletion is %s", plan.body)
+	}
+
 	s.play([]exchange{
 		{"GET", web1, "", 404, ""},
 		{"DELETE", inAcme, "", 204, ""},

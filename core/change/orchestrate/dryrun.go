@@ -47,7 +47,7 @@ func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool
 
 	for _, d := range tx.WritesByKind() {
 		if isShownKind(d.Kind) {
-			out.Objects = append(out.Objects, model.PlanObjects{Kind: d.Kind, Count: d.Count})
+			out.Objects = append(out.Objects, model.PlanObjects{Kind: shownKind(tx, d.Kind), Count: d.Count})
 		}
 	}
 
@@ -257,6 +257,27 @@ func isShownKind(kind string) bool {
 	}
 
 	return kind != "change.created" && kind != "change.updated"
+}
+
+// shownKind returns the kind under which a plan lists a write. An object that is only marked for deletion counts as
+// deleted, because that is what the request does for the user.
+func shownKind(tx *state.Tx, kind string) string {
+	switch kind {
+	case "organization.updated":
+		for _, org := range state.Changed[model.OrganizationRow](tx) {
+			if org.New != nil && org.New.BeingDeleted() {
+				return "organization.deleted"
+			}
+		}
+	case "environment.updated":
+		for _, env := range state.Changed[model.EnvironmentRow](tx) {
+			if env.New != nil && env.New.BeingDeleted() {
+				return "environment.deleted"
+			}
+		}
+	}
+
+	return kind
 }
 
 // hostPlace is a host and the name of its environment.

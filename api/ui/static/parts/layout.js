@@ -67,9 +67,11 @@ const Drawer = ({ onClose }) =>
 function Breadcrumbs() {
   const { section, params } = route.value;
   const { title, crumbs = [], siblings } = page.value;
-  const menu = (label, items) => html`
-    <${Menu} class="crumb" label=${label} items=${items.map((item) => ({ ...item, current: item.label === label }))} />
-  `;
+  const menu = (label, items) => {
+    if (items.length === 0) return null; // as in a suspended organization
+    const marked = items.map((item) => ({ ...item, current: item.label === label }));
+    return html`<${Menu} class="crumb" label=${label} items=${marked} />`;
+  };
   const crumb = ({ label, href, siblings }) => {
     if (siblings) return html`<${Popover} class="crumb" label=${label}>${siblings}<//>`;
     return href ? html`<a class="crumb" href=${href}>${label}</a>` : html`<span class="crumb">${label}</span>`;

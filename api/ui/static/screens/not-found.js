@@ -22,18 +22,20 @@ function Suspended({ organization, reason, since, mayExport }) {
     <${Page} title="${organization} is suspended" command="muster org list" />
     <${Card}>
       <${EmptyState} title="Reason" text=${reason}>
-        <p class="muted">
-          Suspended <${Time} value=${since} />. Its machines keep running, and its work waits until it is resumed.
-        </p>
-        ${
-          mayExport &&
-          html`
-            <p class="muted">As its administrator, you can still export its configuration and secrets:</p>
-            <${CommandLine} text=${command("export", "DIR", { org: organization, "with-secrets": true })} />
-          `
-        }
-        ${button(account.value.admin && resumption(organization), "primary")}
-        ${organizations.value.slice(0, 5).map((name) => html`<a class="btn" href=${orgURL(name)}>Go to ${name}</a>`)}
+        <div class="stack">
+          <p class="muted">
+            Suspended <${Time} value=${since} />. Its machines keep running, and its work waits until it is resumed.
+          </p>
+          ${
+            mayExport &&
+            html`
+              <p class="muted">As its administrator, you can still export its configuration and secrets:</p>
+              <${CommandLine} text=${command("export", "DIR", { org: organization, "with-secrets": true })} />
+            `
+          }
+          ${button(account.value.admin && resumption(organization), "primary")}
+          ${organizations.value.slice(0, 5).map((name) => html`<a class="btn" href=${orgURL(name)}>Go to ${name}</a>`)}
+        </div>
       <//>
     <//>
   `;
