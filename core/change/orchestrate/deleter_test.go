@@ -17,9 +17,25 @@ import (
 // leave returns the two ways to mark an object as deleted.
 func leave(w *coretest.World) map[string]func(tx *state.Tx) error {
 	return map[string]func(tx *state.Tx) error{
-		"organization": func(tx *state.Tx) error { return orchestrate.MarkOrganizationDeleted(tx, w.Org) },
-		"environment":  func(tx *state.Tx) error { return orchestrate.MarkEnvironmentDeleted(tx, w.Org, w.Env) },
+		"organization": func(tx *state.Tx) error {
+			if err := checkNoMachines(tx, w.Org); err != nil {
+				return err
+			}
+
+			return orchestrate.MarkOrganizationDeleted(tx, w.Org)
+		},
+		"environment": func(tx *state.Tx) error { return orchestrate.MarkEnvironmentDeleted(tx, w.Org, w.Env) },
 	}
+}
+
+// checkNoMachines is the check that precedes an organization's deletion, unless the caller keeps the machines.
+func checkNoMachines(tx *state.Tx, orgID string) error {
+	org, err := lookup.OrganizationByID(tx, orgID)
+	if err != nil {
+		return err
+	}
+
+	return orchestrate.CheckOrganizationHasNoMachines(tx, org)
 }
 
 // crowd creates DEFINED hosts in the environment.

@@ -102,9 +102,7 @@ func TestOrganizations(t *testing.T) {
 	w.Refused(model.Conflict, "1 host", func(tx *state.Tx) error {
 		return orchestrate.DeleteEnvironment(tx, w.Org, w.Env)
 	})
-	w.Refused(model.Conflict, "with a machine", func(tx *state.Tx) error {
-		return orchestrate.DeleteOrganization(tx, w.Org)
-	})
+	w.Refused(model.Conflict, "with a machine", func(tx *state.Tx) error { return checkNoMachines(tx, w.Org) })
 	w.Do(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, w.Org, h) })
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) })
 	if n := len(lookup.Organizations(w.DB.Local())); n != 0 {

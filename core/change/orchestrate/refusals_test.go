@@ -88,7 +88,7 @@ func TestRefusals(t *testing.T) {
 			return err
 		}},
 		"organization with machines": {model.Conflict, "1 host with a machine", func(tx *state.Tx) error {
-			return orchestrate.DeleteOrganization(tx, w.Org)
+			return checkNoMachines(tx, w.Org)
 		}},
 		"environment twice": {model.Conflict, "choose another", func(tx *state.Tx) error {
 			_, err := orchestrate.CreateEnvironment(tx, w.Org, model.Environment{Name: "Second"})
