@@ -88,6 +88,9 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 		d.Permission = o.checkExchange
 		d.Unknown = "The host may be deleted, forgotten or enrolled again. Paste the line from muster token create, " +
 			"or if the host still has a machine, from: " + id.reenrollCommand()
+		if o.Token.ID != "" && o.Token.OrgID != id.OrgID {
+			d.Unknown = "The agent doesn't use the token, which is of another organization. " + id.MoveAdvice(o.State)
+		}
 	}
 
 	conn, err := bus.New(cfg)

@@ -163,6 +163,10 @@ func TestDiagnosisNamesTheStageThatFails(t *testing.T) {
 		}, "login", "muster token create"},
 		"deleted agent":  {func(s *setup) { s.policy.unknown.Store(true) }, "login", `muster agent reenroll "web1"`},
 		"no permissions": {func(s *setup) { s.policy.noRights.Store(true) }, "permission", "denies the agent permission"},
+		"deleted organization": {func(s *setup) {
+			s.policy.unknown.Store(true)
+			s.Token.OrgID = "other"
+		}, "login", "identity.json, and paste"},
 		"cannot decrypt": {func(s *setup) {
 			s.Timeout = 3 * time.Second
 			if err := (sealingKeys{}).next(1).write(s.State); err != nil {

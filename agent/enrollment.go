@@ -120,7 +120,7 @@ func LeaveIfDeleted(ctx context.Context, s *State, o EnrollOptions) error {
 		return nil
 	}
 
-	err := errors.New("it is of another organization: to move the machine, stop the agent and empty its state directory")
+	err := errors.New("it is of another organization. " + s.Identity.MoveAdvice(s.Dir))
 	if o.Token.OrgID == s.Identity.OrgID {
 		if err = leaveIfUnknown(ctx, s, o); errors.Is(err, ErrDeleted) {
 			return err
@@ -129,6 +129,13 @@ func LeaveIfDeleted(ctx context.Context, s *State, o EnrollOptions) error {
 
 	o.Log.Warn("the bus refuses this agent, and the new enrollment token was not used", "error", err)
 	return nil
+}
+
+// MoveAdvice tells a person how to enroll the agent with the state directory dir in another organization. Deleting the
+// whole directory would also work, but would lose the machine's original files.
+func (id *Identity) MoveAdvice(dir string) string {
+	return fmt.Sprintf("To move this machine from organization %s, stop the agent, delete %s, "+
+		"and paste the line from muster token create again", id.Organization, filepath.Join(dir, identityFile))
 }
 
 // leaveIfUnknown deletes the identity and returns ErrDeleted if the token's organization does not know the agent, and

@@ -24,7 +24,7 @@ const (
 // the token.
 const resetLinkText = `Somebody, probably you, asked to reset the password of the account %[1]s at %[2]s.
 
-To choose a new password, open this link within %[3].0f minutes. It works once.
+To choose a new password, open this link within %.0[3]f minutes. It works once.
 
   %[2]s/reset-password#token=%[4]s
 

@@ -55,7 +55,8 @@ func TestPasswordResetWorksOnceAndEndsTheSessions(t *testing.T) {
 	session := s.withToken("anna", s.login("anna"))
 
 	letter := s.forget("Anna@Example.org", "X-Forwarded-Host", "evil.example")
-	if !strings.HasPrefix(letter, "anna@example.org\n") || strings.Contains(letter, "evil") {
+	if !strings.HasPrefix(letter, "anna@example.org\n") || strings.Contains(letter, "evil") ||
+		!strings.Contains(letter, "within 30 minutes") {
 		t.Errorf("the email is %q", letter)
 	}
 
@@ -108,6 +109,10 @@ func TestPasswordResetLinkEnds(t *testing.T) {
 		"with another address":    edit(`{"email": "other@example.org"}`),
 		"for a new administrator": edit(`{"admin": true}`),
 		"for a disabled account":  edit(`{"disabled": true}`),
+		"for an account that was disabled in the meantime": func(s resetSite, clock *manualClock) {
+			edit(`{"disabled": true}`)(s, clock)
+			edit(`{"disabled": false}`)(s, clock)
+		},
 		"with a changed password": func(s resetSite, _ *manualClock) {
 			s.withPassword("anna").expect(200, "", "PUT", "/users/anna/password", `{"password": "remembered it"}`)
 		},

@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"net/mail"
+	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/api/spec"
@@ -34,7 +35,7 @@ func register(c *call, _ *state.View, _ scope) (any, error) {
 		return nil, err
 	}
 
-	if a, err := mail.ParseAddress(doc.Email); err != nil || a.Address != doc.Email {
+	if !isInternetAddress(doc.Email) {
 		return nil, model.Errorf(model.Invalid, "email: specify an address like anna@example.org")
 	}
 
@@ -70,6 +71,18 @@ func register(c *call, _ *state.View, _ scope) (any, error) {
 	}
 
 	return done{true}, sendToken(c, user, token, isTaken)
+}
+
+// isInternetAddress reports whether text is a bare email address with a qualified domain name. Addresses such as
+// root@localhost and root@[10.0.0.1] would let a stranger write to the mail server's own network.
+func isInternetAddress(text string) bool {
+	address, err := mail.ParseAddress(text)
+	if err != nil || address.Address != text {
+		return false
+	}
+
+	domain := text[strings.LastIndex(text, "@")+1:]
+	return strings.Contains(domain, ".") && !strings.HasPrefix(domain, "[")
 }
 
 // countRegistrationMail returns an Unavailable error if strangers have caused too much email today.

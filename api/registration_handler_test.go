@@ -146,3 +146,11 @@ func TestRegistrationIsClosedUnlessOpened(t *testing.T) {
 		t.Errorf("user: %v", err)
 	}
 }
+
+func TestRegistrationSendsNoEmailToLocalAddresses(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, hosting(&fakeMailer{}, 0))
+	for _, address := range []string{"root@localhost", "root@[10.0.0.1]", "root"} {
+		s.guest().expect(400, "specify an address like", "POST", "/account/_register", registration("anna", address))
+	}
+}

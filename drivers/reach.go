@@ -34,6 +34,12 @@ func errCopy() error {
 	return Final(errors.New("this cluster is a restored copy, so it contacts no platforms: use the original cluster"))
 }
 
+// errNotAllowed returns the final error for something that needs an entry in the option platform-allow.
+func errNotAllowed(reason, entry string) error {
+	return Final(fmt.Errorf("%s: a cluster administrator allows that with muster server --platform-allow %s, "+
+		"except for an organization that an ordinary user has created", reason, entry))
+}
+
 // CheckProgram returns a final error unless the program of a class may be run.
 func (r Reach) CheckProgram(class string) error {
 	if r.IsCopy {
@@ -44,8 +50,7 @@ func (r Reach) CheckProgram(class string) error {
 		return nil
 	}
 
-	return Final(fmt.Errorf("the driver %s runs on the server's own machine: "+
-		"a cluster administrator allows that with muster server --platform-allow %s", class, class))
+	return errNotAllowed("the driver "+class+" runs on the server's own machine", class)
 }
 
 // CheckNetworkBoot returns a final error unless machines may be installed over the site's network.
@@ -58,8 +63,7 @@ func (r Reach) CheckNetworkBoot() error {
 		return nil
 	}
 
-	return Final(errors.New("PXE can erase any machine that boots from the site's network: " +
-		"a cluster administrator allows that with muster server --platform-allow ORGANIZATION=pxe"))
+	return errNotAllowed("PXE can erase any machine that boots from the site's network", "ORGANIZATION=pxe")
 }
 
 // CheckLocal returns a final error unless the node itself may be used. what names the thing, such as "the libvirt
@@ -69,9 +73,7 @@ func (r Reach) CheckLocal(what string) error {
 	case r.IsCopy:
 		return errCopy()
 	case !r.Local:
-		return Final(
-			fmt.Errorf("%s belongs to the server's own machine: a cluster administrator allows that with muster server "+
-				"--platform-allow local", what))
+		return errNotAllowed(what+" belongs to the server's own machine", "local")
 	case r.Unapproved:
 		return Final(fmt.Errorf(
 			"%s belongs to the server's own machine: a cluster administrator must set this address on the platform, "+

@@ -451,8 +451,7 @@ func enroll(ctx context.Context, f runFlags, state *agent.State, progress progre
 	if id := state.Identity; id != nil {
 		if tokenErr == nil && o.Token.OrgID != id.OrgID {
 			log.Warn("a token of another organization is ignored while the bus has the CA that this agent trusts. "+
-				"To move the machine, stop the agent and name a new state directory",
-				"organization", id.Organization, "token", o.Token.Organization)
+				id.MoveAdvice(state.Dir), "token", o.Token.Organization)
 		}
 
 		return nil

@@ -8,7 +8,7 @@ type PasswordResetRow struct {
 	UserID    string    `json:"userId"`
 	TokenHash string    `json:"tokenHash"` // SHA-256 of the link's token
 	Expires   time.Time `json:"expires"`
-	// Account is a digest of the user's password hash and email address, so changing either of them ends the link.
+	// Account is a digest of the user's password hash and version, so any change of the account ends the link.
 	Account string `json:"account"`
 
 	Day  string `json:"day"`  // in UTC

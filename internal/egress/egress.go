@@ -37,9 +37,8 @@ type ForbiddenError struct{ host, option string }
 
 // Error implements error.
 func (e *ForbiddenError) Error() string {
-	return fmt.Sprintf(
-		"%s is not public, or does not exist: check the name; the site's configuration must allow private addresses (%s)",
-		e.host, e.option)
+	return fmt.Sprintf("%s is not public, or does not exist: check the name; a cluster administrator can allow private "+
+		"addresses with muster server --%s, except for an organization that an ordinary user has created", e.host, e.option)
 }
 
 // DialContext resolves the host in address and connects to the first of its IP addresses that responds. It returns a

@@ -45,7 +45,7 @@ func checkEnvironmentHasNoMachines(tx *state.Tx, e *model.EnvironmentRow) error 
 // machines are still being destroyed. Its reads make the transaction conflict with one that creates a machine.
 func CheckOrganizationHasNoMachines(tx *state.Tx, o *model.OrganizationRow) error {
 	with := state.Keys[model.MachineRow](tx, model.MachinesOf(o.ID)) // machines have the keys of their hosts
-	err := errInUse(tx, with, "organization %q has %s with a machine: destroy the machines first, "+
+	err := errInUse(tx, with, "organization %q has %s with a machine: destroy or forget the machines first, "+
 		"or pass --keep-machines to leave them running without Muster", o.Name, model.Quantity(len(with), "host"))
 	if err != nil {
 		return err

@@ -2,6 +2,7 @@ package account
 
 import (
 	"crypto/rand"
+	"fmt"
 	"strings"
 	"time"
 
@@ -35,9 +36,10 @@ func ResettableUsers(r state.Reader, nameOrEmail string) (users []*model.UserRow
 	return users
 }
 
-// resetMark returns a digest of the password and the address for which a link is created.
+// resetMark returns a digest of the account for which a link is created. Every edit of the account changes it, and
+// undoing the edit doesn't restore it.
 func resetMark(user *model.UserRow) string {
-	return model.HashSecret("reset\x00" + user.PasswordHash + "\x00" + user.Email)
+	return model.HashSecret(fmt.Sprintf("reset\x00%s\x00%d", user.PasswordHash, user.Version))
 }
 
 // BeginPasswordReset returns a token for ResetPassword, which must be sent only to user.Email. It replaces the user's
@@ -71,7 +73,7 @@ func BeginPasswordReset(tx *state.Tx, user *model.UserRow) (token string, err er
 }
 
 // UserOfPasswordReset returns the user whose password a token can replace. It returns a NotFound error if the token is
-// unknown, used or expired, or if the account has changed so that it would no longer receive this token.
+// unknown, used or expired, or if the account has changed since the token was created.
 func UserOfPasswordReset(r state.Reader, token string) (*model.UserRow, error) {
 	reset, ok := state.Find[model.PasswordResetRow](r, model.PasswordResetOfToken(model.HashSecret(token)))
 	if ok && r.Now().Before(reset.Expires) {

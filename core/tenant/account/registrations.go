@@ -76,7 +76,8 @@ func Register(tx *state.Tx, doc model.User, passwordHash, network string) (token
 	}
 
 	if pending >= maxRegistrations || fromNetwork >= maxRegistrationsPerNetwork {
-		e := model.Errorf(model.Unavailable, "too many registrations wait to be confirmed: try again tomorrow")
+		e := model.Errorf(model.Unavailable,
+			"too many registrations wait to be confirmed, from your network or in total: confirm one, or try again tomorrow")
 		e.RetryAfter = time.Hour
 		return "", e
 	}

@@ -159,6 +159,14 @@ func quotaCommand() command {
 		"CHANGES", "used.changesInFlight", "OF", "quota.changesInFlight", "DEFAULT", "default",
 		"SUSPENDED", "suspended.reason")
 
+	// One organization is printed with a field on each line, where "OF" would have no neighbor to refer to.
+	fields := output.Columns("ORGANIZATION", "organization", "HOSTS", "used.hosts", "MAX HOSTS", "quota.hosts",
+		"APPLICATIONS", "used.applications", "MAX APPLICATIONS", "quota.applications",
+		"BYTES", "used.bytes", "MAX BYTES", "quota.bytes",
+		"CHANGES", "used.changesInFlight", "MAX CHANGES", "quota.changesInFlight",
+		"MAX REQUESTS PER SECOND", "quota.requestsPerSecond", "MAX BYTES PER SECOND", "quota.bytesPerSecond",
+		"MAX MAILS PER DAY", "quota.mailsPerDay", "DEFAULT", "default", "SUSPENDED", "suspended.reason")
+
 	return command{
 		use:   "quota [ORGANIZATION]",
 		short: "Show or change the quota of an organization",
@@ -166,7 +174,7 @@ func quotaCommand() command {
 administrators can change it.`,
 		example: "  muster org quota\n  muster org quota --all\n  muster org quota acme -f quota.yaml",
 		route:   "quota.show",
-		columns: cols,
+		columns: fields,
 		variants: []command{
 			{
 				when:    "all",
@@ -181,7 +189,7 @@ administrators can change it.`,
 				use:     "quota ORGANIZATION",
 				verb:    "update",
 				route:   "quotas.update",
-				columns: cols,
+				columns: fields,
 				flags:   fileFlag("set the quota from this JSON or YAML `FILE`; - reads standard input"),
 				request: func(s *session, op *client.Op) (err error) {
 					op.Body, err = s.readDocument(op.Name)
