@@ -1,4 +1,4 @@
-// What the screens for people without a session have in common.
+// The parts that all screens for people without a session share.
 import { html, useEffect, useState } from "../vendor/preact.js";
 import { send } from "../api.js";
 import { Brand } from "./icon.js";

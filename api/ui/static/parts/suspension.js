@@ -39,7 +39,7 @@ export function resumption(name) {
 export function organizationDeletion(name, onDone) {
   return deletion({
     what: `organization ${name}`,
-    text: "Its configuration, secrets and history are deleted for good, and its agents are disconnected. Nothing changes on its hosts, and its machines keep running.",
+    text: "Its configuration, secrets and history are deleted permanently, and its agents are disconnected. Nothing changes on its hosts, and its machines keep running.",
     request: { method: "DELETE", path: orgPath(name), query: { keep_machines: true } },
     typeName: name,
     command: command("org", "delete", name, { "keep-machines": true }),

@@ -93,11 +93,11 @@ func orgCommand() command {
 	}
 }
 
-const deleteOrganizationHelp = `Delete an organization with its configuration, secrets and history. This can't be undone, so export
-the organization first if you may need it again.
+const deleteOrganizationHelp = `Delete an organization with its configuration, secrets and history.
+This can't be undone, so export the organization first if you may need it again.
 
-Nothing changes on its hosts, and no machine is destroyed. The agents are disconnected for good. If
-the organization has machines, pass --keep-machines to confirm that they keep running.
+Nothing changes on its hosts, and no machine is destroyed. The agents are permanently disconnected.
+If the organization has machines, pass --keep-machines to confirm that they keep running.
 
 A cluster administrator can delete a suspended organization without being a member of it.`
 

@@ -17,8 +17,8 @@ import (
 
 const platformAllowHelp = "what platforms can use in addition to public addresses, separated by commas: a private " +
 	"network such as 10.1.0.0/16; local, for the node's own libvirt, all addresses and all programs; pxe, for network " +
-	"boot; or program.NAME, for a program in --driver-dir. A prefix such as acme=local limits an entry to one organization. " +
-	"No entry applies to organizations that ordinary users have created"
+	"boot; or program.NAME, for a program in --driver-dir. A prefix such as acme=local limits an entry to one " +
+	"organization. No entry applies to organizations that ordinary users have created"
 
 // RealDrivers returns the built-in provisioning drivers by class name.
 func RealDrivers() map[string]drivers.Driver {
