@@ -429,7 +429,7 @@ func TestPublishedClientCreatesAnOrganizationAsAnOrdinaryUser(t *testing.T) {
 		[2]string{asAnna + `organizations|add|-p|-j|{"name": "shop"}`, "Name: shop"},
 		[2]string{asAnna + "organizations|list", "shop"},
 		[2]string{asAnna + `organizations|add|-j|{"name": "second"}`, "you have reached that limit"},
-		[2]string{"organizations|show|shop", "no organization"},
+		[2]string{"organizations|show|shop", "Entity not found: shop"},
 	))
 }
 
