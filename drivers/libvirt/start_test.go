@@ -45,6 +45,7 @@ func TestContainerIsStartedAgainIfFakeDaemonLosesIt(t *testing.T) {
 		"lost twice":       {losses: 2, starts: 3},
 		"always lost":      {losses: 100, starts: startAttempts, want: errInitUnknown},
 		"busy loop device": {firstError: busy, starts: 2},
+		"unknown cause":    {firstError: errors.New("An error occurred, but the cause is unknown"), starts: 2},
 		"another error":    {firstError: broken, starts: 1, want: broken},
 	} {
 		synctest.Test(t, func(t *testing.T) {
