@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	virt "github.com/digitalocean/go-libvirt"
@@ -87,9 +86,10 @@ func (s *session) resize(d *domain, o options) error {
 	return wrap("define the domain", err)
 }
 
-// startDomain calls create to start a domain. On a busy hypervisor, a container's start can fail by chance, or libvirt
-// can miss its first message and then neither shut it down nor notice when it stops. In both cases startDomain tries
-// again, up to startAttempts times in total.
+// startDomain calls create to start a domain. A container's start can fail by chance: another container takes its loop
+// device, libvirt's helper process crashes, or libvirt misses its first message and can then neither shut it down nor
+// notice when it stops. The errors don't tell chance from a lasting problem, so startDomain repeats every start of a
+// container that libvirt refuses, up to startAttempts times in total.
 func (s *session) startDomain(create func() (virt.Domain, error)) (ref virt.Domain, err error) {
 	if s.endpoint.driver != driverLXC {
 		return create()
@@ -101,19 +101,12 @@ func (s *session) startDomain(create func() (virt.Domain, error)) (ref virt.Doma
 			if err := s.rpc.DomainDestroy(ref); err != nil {
 				return ref, err
 			}
-		} else if err == nil || !failedByChance(err) {
+		} else if !isRefusal(err) {
 			break
 		}
 	}
 
 	return ref, err
-}
-
-// failedByChance reports whether a container's start may succeed if it is simply repeated. Another container can take
-// its loop device, and a start that closely follows a shutdown occasionally fails without any reason from libvirt.
-func failedByChance(err error) bool {
-	return strings.Contains(err.Error(), "to loop device: Device or resource busy") ||
-		strings.Contains(err.Error(), "the cause is unknown")
 }
 
 func (s *session) startContainer(create func() (virt.Domain, error)) (virt.Domain, error) {

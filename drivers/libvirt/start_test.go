@@ -33,8 +33,10 @@ func losingDaemon(conn net.Conn, losses int) {
 }
 
 func TestContainerIsStartedAgainIfFakeDaemonLosesIt(t *testing.T) {
-	busy := errors.New("Unable to attach /a to loop device: Device or resource busy")
-	broken := errors.New("no such file")
+	refusal := func(message string) error { return virt.Error{Code: uint32(virt.ErrInternalError), Message: message} }
+	busy := refusal("Unable to attach /a to loop device: Device or resource busy")
+	crashed := refusal("guest failed to start: double free or corruption (out)")
+	broken := errors.New("connection reset")
 	for name, c := range map[string]struct {
 		losses     int
 		firstError error
@@ -45,8 +47,8 @@ func TestContainerIsStartedAgainIfFakeDaemonLosesIt(t *testing.T) {
 		"lost twice":       {losses: 2, starts: 3},
 		"always lost":      {losses: 100, starts: startAttempts, want: errInitUnknown},
 		"busy loop device": {firstError: busy, starts: 2},
-		"unknown cause":    {firstError: errors.New("An error occurred, but the cause is unknown"), starts: 2},
-		"another error":    {firstError: broken, starts: 1, want: broken},
+		"helper crashed":   {firstError: crashed, starts: 2},
+		"lost connection":  {firstError: broken, starts: 1, want: broken},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ours, theirs := net.Pipe()
