@@ -43,10 +43,30 @@ const (
 // kind alone, then all at once. The node must stay under 1 GiB, and each change and event of another organization must
 // arrive within a second.
 func TestOneAccountCannotExhaustANode(t *testing.T) {
+	q := newExhaustibleNode(t)
+	q.hostileOrganization()
+	measureExhaustion(t, q, newExhauster(q.rig, http.StatusContinue))
+}
+
+func TestSelfRegisteredUserCannotExhaustANode(t *testing.T) {
+	q := newExhaustibleNode(t, "--open-registration", "--user-organizations", "1")
+	q.hostileUserOrganization()
+	e := newExhauster(q.rig, http.StatusConflict)
+	measureExhaustion(t, q, e)
+	if e.seen[listsOfPlatform][http.StatusContinue] > 0 {
+		t.Error("a user organization has reached the node's own hypervisor")
+	}
+}
+
+// newExhaustibleNode starts one node with its default memory settings, and with more options in args.
+func newExhaustibleNode(t *testing.T, args ...string) *quiet {
 	defaults := []string{"env", "-u", "GOGC", "-u", "GOMEMLIMIT"}
-	q := newQuiet(t, site.Config{Nodes: 1, Prefix: defaults, Args: []string{"--platform-allow", "local"}})
+	return newQuiet(t, site.Config{Nodes: 1, Prefix: defaults, Args: append(args, "--platform-allow", "local")})
+}
+
+// measureExhaustion runs the attacks of e, and checks the node's memory and the delays of the quiet organization.
+func measureExhaustion(t *testing.T, q *quiet, e *exhauster) {
 	states := q.hostStates()
-	e := newExhauster(q.rig)
 	var attacks sync.WaitGroup
 	defer attacks.Wait()
 
@@ -128,19 +148,21 @@ func (q *quiet) hostStates() <-chan string {
 // exhauster is the administrator of the hostile organization.
 type exhauster struct {
 	*rig
-	http *http.Client
+	http       *http.Client
+	listStatus int // the status that a list of the platform's machines must get
 
 	mu   sync.Mutex
 	seen map[string]map[int]int // number of responses, by attack and status
 }
 
-func newExhauster(r *rig) *exhauster {
-	r.hostileOrganization()
+// newExhauster prepares the attacks in the hostile organization, which must exist.
+func newExhauster(r *rig, listStatus int) *exhauster {
 	from := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
 	e := &exhauster{
-		rig:  r,
-		http: &http.Client{Transport: &http.Transport{DialContext: from.DialContext, MaxIdleConnsPerHost: 2000}},
-		seen: map[string]map[int]int{},
+		rig:        r,
+		http:       &http.Client{Transport: &http.Transport{DialContext: from.DialContext, MaxIdleConnsPerHost: 2000}},
+		listStatus: listStatus,
+		seen:       map[string]map[int]int{},
 	}
 
 	form := "--B\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\n" + largeFailure + "\r\n--B--\r\n"
@@ -278,7 +300,7 @@ func (e *exhauster) attacks() []attack {
 	return []attack{
 		{"writes to a host", 4, 200, request("PUT", hostileHost, `{"description": "RANDOM"}`)},
 		{usesOfLinks, 1, 400, e.useLink},
-		{listsOfPlatform, 250, 100, request("GET", inHostile+"/platforms/p/machines", "")},
+		{listsOfPlatform, 250, e.listStatus, request("GET", inHostile+"/platforms/p/machines", "")},
 		{"designs with a used key", 4, 422,
 			request("PUT", "/organizations/none/inventory/designs/", design, spec.HeaderIdempotencyKey, usedKey)},
 		{"gzip with a used key", 400, 422, request("POST", "/organizations/none/applications/", bomb.String(),

@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"regexp"
+	"time"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // SignUp registers and confirms an account at a node with --open-registration, and returns a client for that account.
@@ -21,9 +23,15 @@ func SignUp(ctx context.Context, apiURL string, log func() string, user, passwor
 		return nil, fmt.Errorf("register %s: %w", user, err)
 	}
 
-	token := regexp.MustCompile(`username\W+` + regexp.QuoteMeta(user) + `\W+token\W+(\w+)`).FindStringSubmatch(log())
-	if token == nil {
-		return nil, fmt.Errorf("the node's log has no token for %s", user)
+	// A log that is read from a pipe can arrive after the response.
+	entry := regexp.MustCompile(`username\W+` + regexp.QuoteMeta(user) + `\W+token\W+(\w+)`)
+	var token []string
+	err = poll.Wait(ctx, "the token of "+user+" in the node's log", time.Minute, func(context.Context) (bool, error) {
+		token = entry.FindStringSubmatch(log())
+		return token != nil, nil
+	})
+	if err != nil {
+		return nil, err
 	}
 
 	confirmation := map[string]string{"token": token[1]}
