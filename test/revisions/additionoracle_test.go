@@ -27,26 +27,35 @@ func splitItem(item string) (name, text string) {
 	return "", item
 }
 
-// items returns the result of itemsTemplate on a host.
-func (d desired) items(m *machine) (rendered string) {
+// itemRows returns the values of the rows from which a host's items are combined, in order.
+func (d desired) itemRows(m *machine) (values []string) {
 	// Only the role web can have an ordinary setting, which comes before the additions of both roles.
 	owners := []string{"org", m.env, "base", "web", m.name}
 	if !strings.HasPrefix(d[row{settingRow, "web", itemsKey}], "+") {
 		owners = []string{"org", m.env, "web", "base", m.name}
 	}
 
-	var all []string
 	for _, owner := range owners {
-		value, isAddition := strings.CutPrefix(d[row{settingRow, owner, itemsKey}], "+")
+		value := d[row{settingRow, owner, itemsKey}]
 		if value == "" || (slices.Contains(roleNames(), owner) && !d.hasRole(m, owner)) {
 			continue
 		}
 
-		if !isAddition {
-			all = nil
+		if !strings.HasPrefix(value, "+") {
+			values = nil
 		}
 
-		for item := range strings.SplitSeq(value, ",") {
+		values = append(values, value)
+	}
+
+	return values
+}
+
+// items returns the result of itemsTemplate on a host.
+func (d desired) items(m *machine) (rendered string) {
+	var all []string
+	for _, value := range d.itemRows(m) {
+		for item := range strings.SplitSeq(strings.TrimPrefix(value, "+"), ",") {
 			name, _ := splitItem(item)
 			i := slices.IndexFunc(all, func(old string) bool { return old == item || strings.HasPrefix(old, name+"=") })
 			if i < 0 {
@@ -63,6 +72,21 @@ func (d desired) items(m *machine) (rendered string) {
 	}
 
 	return rendered
+}
+
+// itemInputs returns an input of web for each row of items that a machine has in any of some views.
+//
+// Docs: "Each addition counts as a setting of its own"
+func itemInputs(m *machine, views []desired) inputs {
+	all := inputs{}
+	for _, view := range views {
+		for _, value := range view.itemRows(m) {
+			lacksRow := func(other desired) bool { return !slices.Contains(other.itemRows(m), value) }
+			all[input{"web", itemsKey, value}] = !slices.ContainsFunc(views, lacksRow)
+		}
+	}
+
+	return all
 }
 
 // itemsValue returns a new value for an owner's items. The two roles use different names, so they never conflict.

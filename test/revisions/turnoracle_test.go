@@ -62,6 +62,10 @@ func inputsOf(m *machine, files map[string]string, views ...desired) inputs {
 			all[input{app, strings.Trim(placeholders[i], "${}"), value}] = true
 		}
 
+		if app == "web" {
+			maps.Copy(all, itemInputs(m, views))
+		}
+
 		if slices.Contains(declaredV, referenceToW) {
 			all[input{app, "v", referenceToW}] = len(declaredV) == 1
 		}
