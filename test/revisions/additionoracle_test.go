@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // The setting items is a list that several levels add to. The file of web shows it at the end of the value of x. A row
@@ -55,7 +57,7 @@ func (d desired) itemRows(m *machine) (values []string) {
 func (d desired) items(m *machine) (rendered string) {
 	var all []string
 	for _, value := range d.itemRows(m) {
-		for item := range strings.SplitSeq(strings.TrimPrefix(value, "+"), ",") {
+		for _, item := range itemsIn(value) {
 			name, _ := splitItem(item)
 			i := slices.IndexFunc(all, func(old string) bool { return old == item || strings.HasPrefix(old, name+"=") })
 			if i < 0 {
@@ -76,17 +78,42 @@ func (d desired) items(m *machine) (rendered string) {
 
 // itemInputs returns an input of web for each row of items that a machine has in any of some views.
 //
-// Docs: "Each addition counts as a setting of its own"
+// Docs: "Each addition counts as a setting of its own, without the entries that a higher level replaces."
 func itemInputs(m *machine, views []desired) inputs {
-	all := inputs{}
+	count := map[string]int{}
 	for _, view := range views {
-		for _, value := range view.itemRows(m) {
-			lacksRow := func(other desired) bool { return !slices.Contains(other.itemRows(m), value) }
-			all[input{"web", itemsKey, value}] = !slices.ContainsFunc(views, lacksRow)
+		for _, value := range model.Union(nil, withoutReplacedItems(view.itemRows(m))) {
+			count[value]++
 		}
 	}
 
+	all := inputs{}
+	for value, n := range count {
+		all[input{"web", itemsKey, value}] = n == len(views)
+	}
+
 	return all
+}
+
+// withoutReplacedItems returns rows without the items whose name a later row has too. It omits rows that become empty.
+func withoutReplacedItems(rows []string) (remaining []string) {
+	for i, value := range rows {
+		later := itemsIn(strings.Join(rows[i+1:], ","))
+		items := slices.DeleteFunc(itemsIn(value), func(item string) bool {
+			name, _ := splitItem(item)
+			return slices.ContainsFunc(later, func(other string) bool { return strings.HasPrefix(other, name+"=") })
+		})
+		if len(items) > 0 {
+			remaining = append(remaining, strings.Join(items, ","))
+		}
+	}
+
+	return remaining
+}
+
+// itemsIn splits the value of a row into its items.
+func itemsIn(value string) []string {
+	return strings.FieldsFunc(value, func(r rune) bool { return r == ',' || r == '+' })
 }
 
 // itemsValue returns a new value for an owner's items. The two roles use different names, so they never conflict.
@@ -122,23 +149,37 @@ func setItems(owner, value string) request {
 	return putSetting(owner, object{"key": itemsKey, "value": items, "add": isAddition})
 }
 
+// checkSequenceWithAdditions plays the sequence of a seed, and reports its shortest failing part.
+func (s *server) checkSequenceWithAdditions(t *testing.T, seed uint64) {
+	g := newGenerator(seed)
+	g.hasItems = true
+
+	// Start with several levels, so that every later operation meets a combined value.
+	initial := desired{}
+	for _, owner := range []string{"org", "Prod", "base", "web", "p1"} {
+		initial[row{settingRow, owner, itemsKey}] = g.itemsValue(owner)
+	}
+
+	sequence := append([]operation{g.writeIn(initial, waves{}), settling()}, g.sequence(seed, sequenceLength(seed))...)
+	if result := s.play(t, sequence, map[string]int{}); result.failure != "" {
+		result = s.shrink(t, sequence, result)
+		t.Errorf("%s\n%s", result.failure, strings.Join(result.log, "\n"))
+	}
+}
+
 func TestRandomSequencesWithAdditionsKeepTheInvariants(t *testing.T) {
 	t.Parallel()
+	forEachSeed(t, newServer(t).checkSequenceWithAdditions)
+}
+
+// These seeds lead to situations that few others do. A change of the generator makes them mean something else.
+func TestRareSequencesWithAdditionsKeepTheInvariants(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	forEachSeed(t, func(t *testing.T, seed uint64) {
-		g := newGenerator(seed)
-		g.hasItems = true
-
-		// Start with several levels, so that every later operation meets a combined value.
-		initial := desired{}
-		for _, owner := range []string{"org", "Prod", "base", "web", "p1"} {
-			initial[row{settingRow, owner, itemsKey}] = g.itemsValue(owner)
-		}
-
-		sequence := append([]operation{g.writeIn(initial, waves{}), settling()}, g.sequence(seed, sequenceLength(seed))...)
-		if result := s.play(t, sequence, map[string]int{}); result.failure != "" {
-			result = s.shrink(t, sequence, result)
-			t.Errorf("%s\n%s", result.failure, strings.Join(result.log, "\n"))
-		}
-	})
+	for name, seed := range map[string]uint64{
+		"a failed addition would be part of another list": 4029879369061924948,
+		"only the remainder of an addition has failed":    10961575668270733250,
+	} {
+		t.Run(name, func(t *testing.T) { s.checkSequenceWithAdditions(t, seed) })
+	}
 }

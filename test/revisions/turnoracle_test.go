@@ -204,6 +204,10 @@ func (o *oracle) awaitsNewHosts(t *trackedRollout, m *machine, in input) bool {
 	}
 
 	isPartOfInput := func(value string) bool {
+		if in.key == itemsKey {
+			return slices.Contains(itemsIn(value), itemsIn(in.value)[0])
+		}
+
 		return value == in.value || (in.key == allKeys && slices.Contains(strings.Fields(in.value), value))
 	}
 	if !slices.ContainsFunc(slices.Collect(maps.Values(t.rows())), isPartOfInput) {
