@@ -338,6 +338,15 @@ func (o *oracle) isCanceledMigration(m *machine, s step) bool {
 		slices.ContainsFunc(o.revisions, func(r *revision) bool { return r.isCanceled && r.mayHave(m) })
 }
 
+// isBehindFailedMigration reports whether a step refuses to edit web on a machine whose last migration has failed.
+//
+// Docs: "If a command with `once` fails, the edits of that application that were already queued on the host fail too"
+func (o *oracle) isBehindFailedMigration(m *machine, s step) bool {
+	own := slices.DeleteFunc(slices.Clone(o.migrations), func(g migration) bool { return g.host != m })
+	hasFailed := len(own) > 0 && !own[len(own)-1].hasSucceeded()
+	return hasFailed && s.Origin.Application == "web" && strings.Contains(s.Fail, "it needs the command migrate")
+}
+
 // mayHaveGoneBack reports whether a revert may have taken a host back from a migration that has succeeded.
 //
 // Docs: "A revert doesn't undo the effects of commands or scripts, and doesn't run the earlier version of a command

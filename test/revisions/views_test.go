@@ -106,7 +106,7 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 	hasFiles := false
 	var written []string
 	for _, s := range steps {
-		if s.Fail != "" && !o.isCanceledMigration(m, s) {
+		if s.Fail != "" && !o.isCanceledMigration(m, s) && !o.isBehindFailedMigration(m, s) {
 			o.fatalf("planning error: %s on %s: %s", s.Resource, m.name, s.Fail)
 		}
 
