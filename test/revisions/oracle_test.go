@@ -829,15 +829,10 @@ func (o *oracle) hasOwnX(m *machine, token string) bool {
 }
 
 // quarantineBadValues records the bad values of a stopped rollout that hosts are failing.
-//
-// Docs: "A host's failure counts in the rollout in which it happened, and in those that replace it."
 func (o *oracle) quarantineBadValues(t *trackedRollout) {
 	for _, r := range t.revisions {
-		unfinished := maps.Clone(r.turns)
-		maps.DeleteFunc(unfinished, func(host string, _ bool) bool { return t.hosts[host] == model.RolloutSucceeded })
-
 		for _, token := range r.rows {
-			if breaksOrder(token) && o.isFailing(token, unfinished) {
+			if breaksOrder(token) && o.isFailing(token, r.turns) {
 				o.quarantines = append(o.quarantines, quarantine{token, r, maps.Clone(r.turns)})
 			}
 		}
