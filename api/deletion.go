@@ -31,6 +31,7 @@ func (d *backgroundDeletion) writeOrMark(c *call, tx *state.Tx, at scope) (any, 
 		envID = at.env.ID
 	}
 
+	// An operator's deletion only ever marks the organization (see deleteOrganization), so the response must wait for it.
 	if !d.required && !at.isOperator && !orchestrate.DeletesInBackground(tx.Before(), at.org.ID, envID) {
 		return c.endpoint.write(c, tx, at)
 	}

@@ -73,8 +73,8 @@ func register(c *call, _ *state.View, _ scope) (any, error) {
 	return done{true}, sendToken(c, user, token, isTaken)
 }
 
-// isInternetAddress reports whether text is a bare email address with a qualified domain name. Addresses such as
-// root@localhost and root@[10.0.0.1] would let a stranger write to the mail server's own network.
+// isInternetAddress reports whether text is a bare email address whose domain has a dot and no brackets. That excludes
+// the obviously local ones, such as root@localhost. Only the mail server knows which other domains are internal.
 func isInternetAddress(text string) bool {
 	address, err := mail.ParseAddress(text)
 	if err != nil || address.Address != text {

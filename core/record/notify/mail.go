@@ -102,7 +102,8 @@ func countConsentRequest(tx *state.Tx, orgID, address string) (bool, error) {
 }
 
 // CancelMailing undoes BeginMailing for the recipients whose mail did not reach the mail server. They no longer count
-// toward the quota, and can be asked for consent again. It returns a NotFound error if the organization does not exist.
+// toward the quota, and can be asked for consent again, but they still count toward the limits of CountUnsolicited. It
+// returns a NotFound error if the organization does not exist.
 func CancelMailing(tx *state.Tx, orgID string, unsent Mailing) error {
 	row := mailOfToday(tx, orgID)
 	row.Sent = max(row.Sent-unsent.Count(), 0)
