@@ -103,6 +103,29 @@ func TestDamageToAnyFileOfTheLogIsReported(t *testing.T) {
 	})
 }
 
+// What bbolt does with a page that is cut off depends on the memory next to the file's mapping, so it must never get to
+// see one.
+func TestTruncatedBoltFileIsRefusedBeforeItsPagesAreRead(t *testing.T) {
+	dir := writeLog(t, Bolt)
+	path := filepath.Join(dir, "log.db")
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	// The first two pages are the header. Each cut keeps a page's own header, and loses its pointers.
+	pageSize := os.Getpagesize()
+	for keep := 2*pageSize + 20; keep < len(bytes.TrimRight(text, "\x00")); keep += pageSize {
+		if err := os.WriteFile(path, text[:keep], 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		if err := readLog(t, dir, Bolt); err == nil || !strings.Contains(err.Error(), "the file is truncated") {
+			t.Fatalf("cut off at %d: %v", keep, err)
+		}
+	}
+}
+
 // The first node of a cluster has no --join, and creates a second cluster if its directory is only emptied.
 func TestDamagedLogNamesTheFlagsForJoining(t *testing.T) {
 	if text := ErrDamaged.Error(); !strings.Contains(text, "--join and --token-file") {

@@ -97,7 +97,7 @@ func BoltOptions() *bbolt.Options {
 func openBackend(o Options) (store backend, err error) {
 	path := paths(o.Dir)[o.Store]
 	if o.Store == Bolt {
-		store, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: BoltOptions(), MsgpackUseNewTimeFormat: true})
+		store, err = openBolt(path)
 	} else {
 		store, err = openWAL(path, o)
 	}
@@ -107,6 +107,45 @@ func openBackend(o Options) (store backend, err error) {
 	}
 
 	return store, nil
+}
+
+func openBolt(path string) (*raftboltdb.BoltStore, error) {
+	if err := checkBoltSize(path); err != nil {
+		return nil, err
+	}
+
+	return raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: BoltOptions(), MsgpackUseNewTimeFormat: true})
+}
+
+// checkBoltSize fails if the file at path is shorter than its header says. bbolt doesn't check that. It follows the
+// pointers of a page that was cut off into unrelated memory, where it can loop until the machine's memory is used up.
+func checkBoltSize(path string) error {
+	info, err := os.Stat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return err
+	case info.Size() == 0: // bbolt initializes the file, and Log.check notices if entries are missing
+		return nil
+	}
+
+	// In this mode, bbolt reads only the header.
+	options := BoltOptions()
+	options.ReadOnly = true
+	db, err := bbolt.Open(path, 0, options)
+	if err != nil {
+		return err
+	}
+
+	err = db.View(func(tx *bbolt.Tx) error {
+		if info.Size() < tx.Size() {
+			return fmt.Errorf("the file is truncated: it has %d of %d bytes", info.Size(), tx.Size())
+		}
+
+		return nil
+	})
+	return errors.Join(err, db.Close())
 }
 
 func openWAL(path string, o Options) (*wal.WAL, error) {
