@@ -182,10 +182,14 @@ func (ca *CA) Orders(t testing.TB) int {
 	return strings.Count(string(log), "Added order ")
 }
 
+// Client returns an HTTP client that trusts only the CA's certificates, and sends every request to port 443 of an
+// address, on a new connection.
+func (ca *CA) Client(address string) *http.Client { return ca.client(address+":443", ca.roots) }
+
 // Get requests https://name/ from port 443 of an address, and returns the server's certificate and the page, whatever
 // its status. It fails unless the CA has issued a certificate for the name that is valid now.
 func (ca *CA) Get(address, name string) (*x509.Certificate, string, error) {
-	response, err := ca.client(address+":443", ca.roots).Get("https://" + name + "/")
+	response, err := ca.Client(address).Get("https://" + name + "/")
 	if err != nil {
 		return nil, "", err
 	}

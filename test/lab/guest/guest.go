@@ -42,6 +42,9 @@ type Options struct {
 	Downloads []string
 	// Containers configures the guest so that Podman works once it is installed. It requires a Network and Debian13.
 	Containers bool
+	// DiskMiB limits how much the guest can write, so that a test can fill its disk. The files are then kept in memory.
+	// With 0, the guest shares the host's disk.
+	DiskMiB int
 }
 
 // Guest is a running machine. Its methods may be called concurrently.
@@ -103,6 +106,14 @@ func uniqueName(prefix string) string {
 // boot mounts the guest's root in dir as an overlay of the layers in base, connects its network, starts systemd-nspawn,
 // and waits until the guest has booted. Each step registers its undo in g.cleanups.
 func (g *Guest) boot(dir, base string, o Options) error {
+	if o.DiskMiB > 0 {
+		if err := unix.Mount("tmpfs", dir, "tmpfs", 0, fmt.Sprintf("size=%dm", o.DiskMiB)); err != nil {
+			return fmt.Errorf("mount the disk: %w", err)
+		}
+
+		g.cleanups = append(g.cleanups, func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
+	}
+
 	g.Root = filepath.Join(dir, "root")
 	upper := filepath.Join(dir, "upper")
 	work := filepath.Join(dir, "work")
