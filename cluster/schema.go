@@ -10,6 +10,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+// memberRowWait is how long Finalize waits for the rows of upgraded members.
+const memberRowWait = 10 * time.Second
+
 // Finalize ends an upgrade by raising the cluster's schema to the one that all members support. After that, older
 // software can't be a member. It calls backUp first, unless the schema is already that high, and returns the schema.
 // The error is Conflict if a member is unhealthy or older than another.
@@ -40,17 +43,30 @@ func (n *Node) Finalize(ctx context.Context, backUp func() error) (schema int, e
 		return schema, nil
 	}
 
+	// A node that has just restarted reports its schema in the status before the leader has recorded it.
+	waitCtx, cancel := context.WithTimeout(ctx, memberRowWait)
+	defer cancel()
+
+	isRecorded := func(v *state.View) bool { return n.commonSchema(v) >= uint32(schema) }
+	if state.WaitUntil(waitCtx, n.Local, isRecorded) != nil {
+		return 0, membersChangedError()
+	}
+
 	if err := backUp(); err != nil {
 		return 0, err
 	}
 
 	return schema, n.Update(ctx, func(tx *state.Tx) error {
 		if n.commonSchema(tx) < uint32(schema) {
-			return model.Errorf(model.Conflict, "a node has just joined or restarted: see muster cluster status, and try again")
+			return membersChangedError()
 		}
 
 		return state.RaiseSchema(tx, uint32(schema))
 	})
+}
+
+func membersChangedError() error {
+	return model.Errorf(model.Conflict, "a node has just joined or restarted: see muster cluster status, and try again")
 }
 
 // commonSchema returns the highest schema that all members support. While raft's configuration has a node without a
