@@ -295,7 +295,7 @@ func showsRefusals(r *rig) {
 	r.sh("apt-get install -y t-dep-tool")
 	r.contains(r.predicted("install", r.create(`{"name":"rival","packages":[{"name":"t-dep-rival"}]}`)),
 		"would fail", refusal)
-	r.contains(r.predicted("uninstall", "lib"), "would fail", refusal, "user lib => removed")
-	r.contains(r.musterFails("app", "uninstall", "lib", host), refusal)
+	r.contains(r.predicted("uninstall", "lib", "--purge"), "would fail", refusal, "user lib => removed")
+	r.uninstallAsPredicted("lib", "it is needed by t-dep-tool", "user lib => removed")
 	r.expect("getent passwd lib || "+installedDebs("t-dep"), "t-dep-lib=1\nt-dep-tool=1")
 }

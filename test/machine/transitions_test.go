@@ -92,6 +92,18 @@ func TestDaemonsOfScriptKeepWritingAfterRestartOfAgent(t *testing.T) {
 	r.waitSh("! grep -qsx cat /proc/[0-9]*/comm") // the readers of the output end with the daemons
 }
 
+// In examples/company, the wiki declares python3, which certbot needs too.
+func TestUninstallKeepsAPackageThatAnotherApplicationDependsOn(t *testing.T) {
+	r := start(t)
+	r.offerDebs(guest.Deb{Name: "lib", Version: "1"}, guest.Deb{Name: "tool", Version: "1", Depends: "lib"})
+	r.install(`{"name":"first","packages":[{"name":"lib"}]}`)
+	r.install(`{"name":"second","packages":[{"name":"tool"}]}`)
+
+	r.contains(r.muster("app", "uninstall", "first", host), "it is needed by tool")
+	r.expect("dpkg-query -Wf '${db:Status-Status} ' lib tool; apt-mark showauto lib", "installed installed lib")
+	r.waitMuster([]string{"drift", "show", host}, "in-sync")
+}
+
 func TestUninstallRemovesOwnDependentPackagesButNoOthers(t *testing.T) {
 	r := start(t)
 	r.offerDebs(guest.Deb{Name: "lib", Version: "1"}, guest.Deb{Name: "tool", Version: "1", Depends: "lib"},
@@ -107,8 +119,7 @@ func TestUninstallRemovesOwnDependentPackagesButNoOthers(t *testing.T) {
 	} {
 		r.install(`{"name":"` + name + `","packages":[` + list + `]}`)
 		r.sh("dpkg -i /srv/repo/other*")
-		out, _ := r.tryMuster("app", "uninstall", name, host, "--dry-run")
-		r.contains(out, "would also remove other;")
+		r.contains(r.muster("app", "uninstall", name, host, "--dry-run"), "it is needed by other")
 		r.sh("dpkg -r other")
 		r.muster("app", "uninstall", name, host)
 		r.expect("dpkg-query -W lib tool 2>/dev/null || true", "")

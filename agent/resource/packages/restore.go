@@ -81,8 +81,8 @@ func (m manager) recordPackage(
 }
 
 // Restore implements resource.Restorer. A package that existed before stays, unless it is purged. A package that the
-// agent added is removed, together with the dependencies that came with it and that nothing needs any more. It is an
-// error if the removal would take other packages along.
+// agent added is removed, together with the dependencies that came with it and that nothing needs any more. If that
+// would take other packages along, the package stays, and purging it is an error.
 //
 // The agent calls it when no application declares the package any more. r.Change is the set of steps that this removal
 // is part of.
@@ -142,9 +142,9 @@ func (c *Type) Restore(ctx context.Context, id string, r resource.Release) (reso
 	if !combined.exact {
 		if removedAlong, err = m.removedWith(ctx, id, w); errors.Is(err, errShared) {
 			return resource.Plan{Effect: resource.Stays, Detail: err.Error()}, nil
-		} else if needed, ok := errors.AsType[*collateralError](err); ok && r.Dropped {
-			// Other packages depend on this one. If an edit dropped it from the application, the package that replaces it may be
-			// among them, so it stays instead of failing the change.
+		} else if needed, ok := errors.AsType[*collateralError](err); ok && !r.Purge {
+			// Other packages depend on this one, such as its replacement or another application's. Failing would make it
+			// impossible to remove the application, or to revert the commit that added it.
 			plan = resource.InUse("it is needed by " + needed.others)
 			plan.Do = func(ctx context.Context) error { return m.setAutomatic(ctx, id, true) }
 			return plan, nil
