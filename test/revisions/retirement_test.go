@@ -251,3 +251,27 @@ func TestRetirementDestroysAMachineOnlyOnRequest(t *testing.T) {
 	s.settle()
 	s.expectState(id, model.RolloutSucceeded)
 }
+
+// Removing one application's package can take along a program that the next application's cleanup needs.
+func TestPackagesStayUntilAllApplicationsHaveCleanedUp(t *testing.T) {
+	for name, removeBoth := range map[string]func(*shop) request{
+		"retirement": func(s *shop) request { return retire(s.p1, object{}) },
+		"one commit": func(*shop) request {
+			return site(request{"DELETE", org + "/roles/web", nil}, request{"DELETE", org + "/roles/base", nil})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			s.expectState(s.do(removeBoth(s)), model.RolloutSucceeded)
+			s.expectClean(s.p1)
+
+			events := s.p1.events
+			firstPackage := min(slices.Index(events, "remove web"), slices.Index(events, "remove motd"))
+			for _, cleanup := range []string{"run uninstall-web", "run uninstall-motd"} {
+				if !slices.Contains(events[:firstPackage], cleanup) {
+					t.Errorf("%q doesn't precede the removal of the packages: %q", cleanup, events)
+				}
+			}
+		})
+	}
+}

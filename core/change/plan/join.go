@@ -24,6 +24,7 @@ func (d *Draft) join(parts []part) {
 		slices.DeleteFunc(parts, func(p part) bool { return !isFailure(p) }))
 
 	var descriptions, firstDescriptions []string
+	var uninstallationEnds []int
 	postponed := map[string][]model.Task{} // by the ID of their application
 	for i, p := range parts {
 		// A handover notifies the commands of the application that takes the resource. They have to follow that
@@ -37,6 +38,10 @@ func (d *Draft) join(parts []part) {
 			return !isEarly
 		})
 		d.appendMissing(postponed[p.appID], p.Tasks)
+		if len(p.Removals) > 0 && len(uninstallationEnds) == i { // no other kind of part has come yet
+			uninstallationEnds = append(uninstallationEnds, len(d.Tasks))
+		}
+
 		if len(p.Tasks) == 0 {
 			continue
 		}
@@ -46,11 +51,43 @@ func (d *Draft) join(parts []part) {
 		firstDescriptions = append(firstDescriptions, cmp.Or(p.FirstDescription, p.Description))
 	}
 
+	d.postponePackages(uninstallationEnds)
 	d.setPredecessors()
 	d.Description = joinDescriptions(descriptions)
 	if d.Attempt > 0 {
 		d.FirstDescription = joinDescriptions(firstDescriptions)
 	}
+}
+
+// postponePackages interleaves the uninstallations with which the draft starts, so that none of them removes a package
+// before all have run their handlers and released their files. Applications share packages and their dependencies, so
+// the first removal could otherwise take the program that the next application's cleanup needs.
+//
+// ends has the number of the task after each uninstallation. What follows an application's packages, such as its
+// accounts and directories, moves with them.
+func (d *Draft) postponePackages(ends []int) {
+	if len(ends) < 2 || !slices.ContainsFunc(d.Tasks[:ends[len(ends)-2]], isPackageRelease) {
+		return
+	}
+
+	const early, late = 0, 1
+	position := slices.Repeat([]int{late}, len(d.Tasks))
+	start := 0
+	for _, end := range ends {
+		for i := start; i < end && !startsLateReleases(d.Tasks[i]); i++ {
+			position[i] = early
+		}
+
+		start = end
+	}
+
+	d.Tasks, d.Contents = reorder(d.Tasks, d.Contents, position)
+}
+
+// startsLateReleases reports whether a task releases a package, or something that has to follow the packages.
+func startsLateReleases(task model.Task) bool {
+	isFinalRelease := task.Verb == VerbRelease && task.Action != actionStop
+	return isFinalRelease && (task.Type == model.TypePackages || slices.Contains(releasedLast(), task.Type))
 }
 
 // appendMissing adds each of some actions once, unless one of the present tasks handles its notification.

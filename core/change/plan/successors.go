@@ -264,11 +264,9 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 	// removals that wait for those releases.
 	blocked := listBlockedApplies(tasks)
 	waiting := waitingRemovals(tasks[:firstAction])
-	order := make([]int, len(tasks))
 	position := make([]int, len(tasks))
 	for i := range tasks {
 		task := &tasks[i]
-		order[i] = i
 		position[i] = 3*i + 2
 		task.Successor = ""
 		if applies := blocked[i]; applies.found {
@@ -279,6 +277,16 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 		} else if i < firstAction && waiting[task.Type] && isRemoval(task) {
 			position[i] = 3*firstAction + 1
 		}
+	}
+
+	return reorder(tasks, contents, position)
+}
+
+// reorder sorts tasks by their positions, and otherwise keeps their order. It returns the renumbered tasks and contents.
+func reorder(tasks []model.Task, contents map[int][]byte, position []int) ([]model.Task, map[int][]byte) {
+	order := make([]int, len(tasks))
+	for i := range order {
+		order[i] = i
 	}
 
 	slices.SortStableFunc(order, func(a, b int) int { return position[a] - position[b] })
@@ -302,8 +310,8 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 
 		slices.Sort(task.Restart)
 		out[num] = task
-		if contents[i] != nil {
-			moved[num] = contents[i]
+		if content, ok := contents[i]; ok {
+			moved[num] = content
 		}
 	}
 

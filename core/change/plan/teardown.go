@@ -28,17 +28,22 @@ func Teardown(view revision.View) Draft {
 		return draft
 	}
 
+	var ends []int // of each application's tasks
 	earlier := Transition{View: view, Host: host}
 	for _, removal := range DueRemovals(view, host.ID) {
 		draft.append(earlier.finishRemoval(removal.AppID), func(*model.Task) bool { return true })
+		ends = append(ends, len(draft.Tasks))
 	}
 
 	for _, installed := range slices.Backward(installations) {
 		if p := newPlanner(view, installed); p != nil {
 			p.next = empty
 			progress.addApplication(&draft, p)
+			ends = append(ends, len(draft.Tasks))
 		}
 	}
+
+	draft.postponePackages(ends)
 
 	p := &planner{r: view, next: empty, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
 	p.removeLeftovers(ReleaseStrays)
