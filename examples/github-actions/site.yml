@@ -1,5 +1,5 @@
 # Plans on a pull request, applies to Staging on merge, and promotes to Prod on request.
-# docs/guides/git-and-ci.md explains the two API keys and the plan.
+# Save it as .github/workflows/site.yml in your site. docs/guides/git-and-ci.md explains the two API keys and the plan.
 name: site
 on:
   pull_request:

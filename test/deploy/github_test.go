@@ -25,12 +25,13 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// The steps of the workflow in examples/staged run with Git, gh, a node and simulated hosts.
+// The steps of the workflow in examples/github-actions run with Git, gh, a node and simulated hosts.
 func TestExampleWorkflowPlansAppliesAndPromotesOnFakeGitHub(t *testing.T) {
 	t.Parallel()
 	r := newActionsRig(t)
 
-	r.pullRequest("cp -r " + r.example + "/. .")
+	r.pullRequest("cp -r " + r.source + "/test/machine/testdata/staged/. .; " +
+		"install -D " + r.source + "/examples/github-actions/site.yml .github/workflows/site.yml")
 	r.merge()
 	r.promote()
 	r.expectReleases("1.0", "1.0")
@@ -69,7 +70,7 @@ func TestExampleWorkflowPlansAppliesAndPromotesOnFakeGitHub(t *testing.T) {
 type actionsRig struct {
 	t            *testing.T
 	dir          string
-	example      string // the directory examples/staged
+	source       string // the root of Muster's repository
 	site         *site.Site
 	github       *fakeGitHub
 	env          []string // of all scripts
@@ -89,7 +90,7 @@ func newActionsRig(t *testing.T) *actionsRig {
 	r.env = []string{"PATH=" + bin + ":" + os.Getenv("PATH"), "HOME=" + r.dir, "CI=true"}
 
 	var err error
-	r.example, err = filepath.Abs("../../examples/staged")
+	r.source, err = filepath.Abs("../..")
 	r.must(err)
 	r.site, err = site.StartChecked(t, site.Config{Bin: bin, Dir: t.TempDir(), Nodes: 1})
 	r.must(err)

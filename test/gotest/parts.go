@@ -125,7 +125,7 @@ func fullParts() []part {
 			summary: "each application of the library, a rolling upgrade, and a host with 10,000 resources",
 			setup:   []string{setupLab},
 			tests: []selector{
-				lab("./test/machine", "TestLibrary*", "TestRollingUpgrade*", "TestStagedExample*",
+				lab("./test/machine", "TestLibrary*", "TestRollingUpgrade*", "TestStagedSite*",
 					"TestThousandsOfResources*"),
 			},
 		},
@@ -158,6 +158,12 @@ func fullParts() []part {
 			summary: "the server and the agent together on guests",
 			setup:   []string{setupLab},
 			tests:   []selector{lab("./test/machine")},
+		},
+		{
+			name:    "company",
+			summary: "examples/company for a simulated year of releases, mistakes and failures, in the order of a new seed",
+			setup:   []string{setupLab, "--conda sops"},
+			tests:   []selector{lab("./test/company")},
 		},
 		{
 			name:    "guides",

@@ -17,8 +17,8 @@ import (
 
 const migrationsQuery = `cd /; runuser -u postgres -- psql -XAt shop -c 'select version from migrations order by ran'`
 
-// examples/staged goes through a first apply, a release with a migration, a move of the web role and a revert.
-func TestStagedExampleMigratesOnceAndMovesARoleWithoutLosingARequest(t *testing.T) {
+// The site in testdata/staged goes through a first apply, a release with a migration, a move of the web role and a revert.
+func TestStagedSiteMigratesOnceAndMovesARoleWithoutLosingARequest(t *testing.T) {
 	testenv.RequireLong(t)
 
 	r := startNode(t)
@@ -27,7 +27,7 @@ func TestStagedExampleMigratesOnceAndMovesARoleWithoutLosingARequest(t *testing.
 	r.muster("org", "create", "acme")
 	r.muster("env", "create", "Prod")
 	r.muster("env", "create", "Staging")
-	r.must(os.CopyFS(filepath.Join(r.dir, "site"), os.DirFS("../../examples/staged")))
+	r.must(os.CopyFS(filepath.Join(r.dir, "site"), os.DirFS("testdata/staged")))
 	repo := guest.NewRepo(t)
 	repo.Fetch(t, "nginx", "haproxy", "postgresql-15", "postgresql-client")
 

@@ -1,15 +1,4 @@
 # A load balancer, two web servers and a database, in Staging and in Prod. Staging receives every change first.
-#
-#   muster apply examples/staged
-#   muster promote Prod --org acme
-#   muster token create --org acme --env Staging --label role=db      # likewise for role=web and role=lb, and for Prod
-#
-# The machines can enroll in any order. To release, change `release` and `schema` below, and then:
-#
-#   muster apply examples/staged
-#   muster promote Prod --org acme
-#
-# .github/workflows/site.yml does the same from a repository that has this directory as its root.
 site: staged
 organization: acme
 
