@@ -586,6 +586,10 @@ func (n *Node) stopAll(stopReaders func()) error {
 	}
 
 	stopReaders()
+	if n.files != nil {
+		errs = append(errs, n.files.Close())
+	}
+
 	if n.disk != nil {
 		errs = append(errs, n.disk.Close())
 	}

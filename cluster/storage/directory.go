@@ -20,11 +20,21 @@ type OpenFiles struct {
 	same     map[string]fs.FileInfo // by path; never replaced while the node runs
 	present  []string               // paths of files that the node itself replaces
 	segments string                 // the directory of WAL; "" for Bolt
+
+	// snapshots keeps its directory in the kernel's cache. Otherwise overlayfs can give the directory another inode number
+	// when memory is short, and it would seem to have been replaced.
+	snapshots *os.File
 }
 
-// OpenFiles records the files of the log and of the lock. The files named in others only have to exist.
+// OpenFiles records the files of the log and of the lock. The files named in others only have to exist. The caller
+// must close the result.
 func (s *Storage) OpenFiles(lock *DirLock, others ...string) (*OpenFiles, error) {
-	f := &OpenFiles{same: map[string]fs.FileInfo{}, present: others}
+	snapshots, err := os.Open(s.Snapshots.dir)
+	if err != nil {
+		return nil, fmt.Errorf("reading the data directory: %w", err)
+	}
+
+	f := &OpenFiles{same: map[string]fs.FileInfo{}, present: others, snapshots: snapshots}
 	logFile := paths(s.opt.Dir)[s.opt.Store]
 	if s.opt.Store == WAL {
 		f.segments = logFile
@@ -34,7 +44,7 @@ func (s *Storage) OpenFiles(lock *DirLock, others ...string) (*OpenFiles, error)
 	for _, path := range []string{lock.file.Name(), logFile, s.mark.file.Name(), s.Snapshots.dir} {
 		info, err := os.Stat(path)
 		if err != nil {
-			return nil, fmt.Errorf("reading the data directory: %w", err)
+			return nil, errors.Join(fmt.Errorf("reading the data directory: %w", err), f.Close())
 		}
 
 		f.same[path] = info
@@ -42,6 +52,9 @@ func (s *Storage) OpenFiles(lock *DirLock, others ...string) (*OpenFiles, error)
 
 	return f, nil
 }
+
+// Close releases what OpenFiles holds. It leaves the log and the lock open.
+func (f *OpenFiles) Close() error { return f.snapshots.Close() }
 
 // Check returns an error that wraps ErrDirectoryLost unless the paths still lead to the recorded files.
 func (f *OpenFiles) Check() error {
