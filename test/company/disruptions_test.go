@@ -135,12 +135,7 @@ func (c *company) losePower() {
 		},
 	}
 
-	c.push("Change all hosts")
-	c.persist(c.pull(), c.pullAgain)
-	c.persist(c.promote(), c.promoteAgain)
-	if c.interruption != nil {
-		c.t.Fatalf("%s has never started the change", h.name)
-	}
+	c.deliverDespiteInterruption()
 }
 
 func (c *company) fillDisk() {
@@ -151,22 +146,32 @@ func (c *company) fillDisk() {
 
 	c.logf("The disk of %s fills up", h.name)
 	h.sh("! cat /dev/zero >/root/filler")
-	c.editAllHosts()
-	c.push("Change all hosts")
 
-	r := c.pull()
-	repeat := c.pullAgain
-	if h.environment == prod {
-		c.expect(r, succeeded)
-		r = c.promote()
-		repeat = c.promoteAgain
+	// Depending on what the agent can't write, its change either fails or waits. Both must show the cause.
+	c.interruption = &interruption{
+		isDue: func(time.Duration) bool {
+			out, _ := c.office.try("muster host show " + h.name) // an error means that it isn't due yet
+			return strings.Contains(strings.ToLower(out), "no space left")
+		},
+		run: func() {
+			c.intervene("free space on the disk")
+			h.sh("rm /root/filler")
+		},
 	}
 
-	c.expect(r, failed, "no space left")
-	c.intervene("free space on the disk")
-	h.sh("rm /root/filler")
-	c.persist(r, repeat)
-	c.expect(c.promote(), succeeded)
+	c.editAllHosts()
+	c.deliverDespiteInterruption()
+}
+
+// deliverDespiteInterruption is like deliver, but repeats a step that fails. The pending interruption must happen.
+func (c *company) deliverDespiteInterruption() {
+	c.t.Helper()
+	c.push("Change all hosts")
+	c.persist(c.pull(), c.pullAgain)
+	c.persist(c.promote(), c.promoteAgain)
+	if c.interruption != nil {
+		c.t.Fatal("the change was never interrupted")
+	}
 }
 
 // loseMirror expects Muster to retry the download by itself.
@@ -177,7 +182,13 @@ func (c *company) loseMirror() {
 	c.expect(c.pull(), failed, "rsync")
 
 	c.isMirrorDown.Store(false)
-	c.waitForStatus(c.hostsIn(tierAll)[0], "in-sync")
+	c.wait("the timer to report success", func() error {
+		if r := c.pull(); r.status != succeeded {
+			return fmt.Errorf("its apply has exited with status %d", r.status)
+		}
+
+		return nil
+	})
 	c.expect(c.promote(), succeeded)
 	for _, h := range c.hosts {
 		h.sh("rsync --version")
@@ -265,7 +276,7 @@ func (c *company) restore(change func()) {
 	}
 
 	// Git has everything that came after the backup.
-	c.pullOffset = len(c.office.read("/var/log/pull.log"))
+	c.push("Repair the hosts after the restore")
 	c.office.sh("systemctl start muster-pull@company.timer")
 	c.expect(c.pull(), succeeded)
 	c.expect(c.promote(), succeeded)

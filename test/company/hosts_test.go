@@ -145,7 +145,7 @@ func (c *company) waitUntilHostsAreOnline() {
 	c.t.Helper()
 	c.wait("all hosts to be online", func() error {
 		c.tend(0)
-		out, err := c.office.try("muster host list agent:offline -o name 2>/dev/null")
+		out, err := c.office.try("muster host list state:offline -o name 2>/dev/null")
 		if err == nil && out != "" {
 			return fmt.Errorf("these are offline: %s", out)
 		}
