@@ -129,8 +129,9 @@ func TestCompanyRunsForAYear(t *testing.T) {
 
 	c.logf("=== the end of the year")
 	c.checkNewHostEqualsOldOnes()
-	c.expect(c.run(withKey+"muster plan --detailed-exitcode"), succeeded)
+	c.waitUntilBalanced()
 	c.checkMonitoring()
+	c.checkPlanIsEmpty()
 	c.checkBackups()
 	c.checkCustomers()
 	c.checkNodes()

@@ -106,6 +106,7 @@ func (c *company) powerOn(h *host) {
 	}
 
 	h.Start(c.t)
+	c.writeNames(h.machine) // systemd-nspawn has replaced resolv.conf
 	h.isOff = false
 	h.boots++
 	c.logf("%s has booted", h.name)

@@ -146,6 +146,19 @@ func (c *company) checkNewHostEqualsOldOnes() {
 	}
 }
 
+// checkPlanIsEmpty first lets the rollouts of the host lists finish, which follow an enrollment by themselves.
+func (c *company) checkPlanIsEmpty() {
+	c.wait("the rollouts to end", func() error {
+		out, err := c.office.try("muster status")
+		if err == nil && !strings.Contains(out, "No rollout is in progress") {
+			return errors.New(out)
+		}
+
+		return err
+	})
+	c.expect(c.run(withKey+"muster plan --detailed-exitcode"), succeeded, "no differences")
+}
+
 // checkMonitoring waits until each environment's Prometheus reaches exactly its hosts.
 func (c *company) checkMonitoring() {
 	for _, server := range slices.Concat(c.hostsIn(tierOperations), c.hostsIn(tierAll)) {
