@@ -21,8 +21,8 @@ type OpenFiles struct {
 	present  []string               // paths of files that the node itself replaces
 	segments string                 // the directory of WAL; "" for Bolt
 
-	// snapshots keeps its directory in the kernel's cache. Otherwise overlayfs can give the directory another inode number
-	// when memory is short, and it would seem to have been replaced.
+	// snapshots keeps its directory in the kernel's cache. Otherwise overlayfs can give the directory another inode
+	// number when memory is short, and it would seem to have been replaced.
 	snapshots *os.File
 }
 

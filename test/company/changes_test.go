@@ -35,7 +35,8 @@ func (c *company) publish(r release) {
 		c.lastLibraries = version
 	}
 
-	requirements := "# as of " + c.lastLibraries + "\n--no-index\n--find-links https://mirror.example.com/python/\ncart==1.0\n"
+	requirements := fmt.Sprintf("# as of %s\n--no-index\n--find-links https://mirror.example.com/python/\ncart==1.0\n",
+		c.lastLibraries)
 	if r.failsToBuild {
 		requirements += "no-such-package\n"
 	}

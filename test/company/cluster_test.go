@@ -3,6 +3,7 @@
 package company
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -44,8 +45,8 @@ CERTIFICATE=/etc/haproxy/muster.pem
 // buildPackage returns the path of the Debian package muster with a version, built from today's source.
 func (c *company) buildPackage(version string) string {
 	dir := c.t.TempDir()
-	build := exec.Command("go", "build", "-trimpath", "-tags", "nomsgpack", "-ldflags", "-s -w -X main.version="+version,
-		"-o", dir, "../../cmd/muster", "../../cmd/muster-agent")
+	build := exec.Command("go", "build", "-trimpath", "-tags", "nomsgpack",
+		"-ldflags", "-s -w -X main.version="+version, "-o", dir, "../../cmd/muster", "../../cmd/muster-agent")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		c.t.Fatalf("go build: %v\n%s", err, out)
@@ -105,7 +106,11 @@ func (c *company) installCluster() {
 func (c *company) waitForHealthyCluster() {
 	c.t.Helper()
 	c.wait("a cluster that may lose a node", func() error {
-		_, err := c.office.try("status=$(muster cluster status); echo \"$status\"; echo \"$status\" | grep -q '^MAY LOSE  *1'")
+		status, err := c.office.try("muster cluster status")
+		if err == nil && !regexp.MustCompile(`(?m)^MAY LOSE +1$`).MatchString(status) {
+			return errors.New(status)
+		}
+
 		return err
 	})
 }

@@ -218,6 +218,7 @@ func (c *company) reportFailure() {
 		return
 	}
 
-	out, _ := c.office.try("set +e; muster status; muster host list; muster rollout list --limit 8") // errors are in out
+	// The output has any errors.
+	out, _ := c.office.try("set +e; muster status; muster host list; muster rollout list --limit 8")
 	c.logf("%s", out)
 }

@@ -31,10 +31,9 @@ const (
 // period is a span of time. Its end is zero while it lasts.
 type period struct{ start, end time.Time }
 
-func (p period) overlaps(other period) bool {
-	endsBefore := func(a, b period) bool { return !a.end.IsZero() && a.end.Before(b.start) }
-	return !endsBefore(p, other) && !endsBefore(other, p)
-}
+func (p *period) overlaps(other *period) bool { return !p.endsBefore(other) && !other.endsBefore(p) }
+
+func (p *period) endsBefore(other *period) bool { return !p.end.IsZero() && p.end.Before(other.start) }
 
 // ledger is what customers have experienced with one application.
 type ledger struct {
@@ -52,7 +51,8 @@ type interruptedPeriod struct {
 	cause error // of the last failed request
 }
 
-// customers write numbered records to Prod's applications through its balancer. The methods are safe for concurrent use.
+// customers write numbered records to Prod's applications through its balancer. The methods are safe for concurrent
+// use.
 type customers struct {
 	client *http.Client
 
@@ -152,7 +152,8 @@ func (all *customers) checkServing(application string, after time.Time) error {
 	defer all.mu.Unlock()
 
 	if l := all.ledgers[application]; l.lastSuccess.Before(after) {
-		return fmt.Errorf("it has accepted nothing for %s: %w", time.Since(l.lastSuccess).Round(time.Second), l.lastError)
+		gap := time.Since(l.lastSuccess).Round(time.Second)
+		return fmt.Errorf("it has accepted nothing for %s: %w", gap, l.lastError)
 	}
 
 	return nil
@@ -165,7 +166,7 @@ func (all *customers) takeInterruptions(application string) []interruptedPeriod 
 
 	l := all.ledgers[application]
 	unexcused := slices.DeleteFunc(l.interruptions, func(interrupted interruptedPeriod) bool {
-		return slices.ContainsFunc(l.excuses, func(excused *period) bool { return excused.overlaps(interrupted.period) })
+		return slices.ContainsFunc(l.excuses, interrupted.overlaps)
 	})
 	l.interruptions = nil
 	return unexcused
@@ -179,7 +180,8 @@ func (all *customers) String() string {
 	var parts []string
 	for _, application := range []string{shop, wiki} {
 		l := all.ledgers[application]
-		parts = append(parts, fmt.Sprintf("%s: %d records, %d failed requests", application, len(l.acknowledged), l.failures))
+		part := fmt.Sprintf("%s: %d records, %d failed requests", application, len(l.acknowledged), l.failures)
+		parts = append(parts, part)
 	}
 
 	return strings.Join(parts, "; ")

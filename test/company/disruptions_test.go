@@ -15,8 +15,8 @@ type interruption struct {
 	run   func()
 }
 
-// duringRollout delivers a change, and calls interrupt at a random moment of a rollout. A release takes about 12 seconds
-// for each host, so that moment can be in Staging or in Prod. If the rollouts are shorter, interrupt follows them.
+// duringRollout delivers a change, and calls interrupt at a random moment of a rollout. A release takes about 12
+// seconds for each host, so that moment can be in Staging or in Prod. After shorter rollouts, interrupt follows them.
 func (c *company) duringRollout(change, interrupt func()) {
 	delay := time.Duration(c.random.Int64N(int64(24 * time.Second)))
 	c.interruption = &interruption{
@@ -262,7 +262,8 @@ func (c *company) upgrade(change func()) {
 	}
 }
 
-// restore follows "After a restore" in docs/reference/runbooks.md. The backup lacks a change, and that someone has left.
+// restore follows "After a restore" in docs/reference/runbooks.md. After the backup, a change is delivered, and
+// someone leaves with it.
 func (c *company) restore(change func()) {
 	c.expect(c.run("muster backup save /root/muster.backup"), succeeded)
 	c.dismiss()

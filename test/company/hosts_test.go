@@ -66,7 +66,8 @@ func (c *company) enroll(name, environment, tier string) *host {
 		h.sh("ip route add unreachable " + node.Address)
 	}
 
-	h.write("/root/enroll.sh", c.office.sh("muster token create --env "+environment+" --label tier="+tier+" 2>/dev/null"))
+	line := c.office.sh("muster token create --env " + environment + " --label tier=" + tier + " 2>/dev/null")
+	h.write("/root/enroll.sh", line)
 	c.logf("%s", h.sh("sh /root/enroll.sh"))
 	c.hosts = append(c.hosts, h)
 	c.logins.watch(h)

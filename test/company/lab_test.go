@@ -147,8 +147,11 @@ func (l *lab) sh(script string) {
 // logf logs a line with the time since the start of the test.
 func (l *lab) logf(format string, args ...any) {
 	l.t.Helper()
-	l.t.Logf("[%s] %s", time.Since(l.start).Round(time.Second), fmt.Sprintf(format, args...))
+	l.t.Logf("[%s] %s", l.elapsed(time.Now()), fmt.Sprintf(format, args...))
 }
+
+// elapsed returns the time between the start of the test and a moment, in whole seconds.
+func (l *lab) elapsed(moment time.Time) time.Duration { return moment.Sub(l.start).Round(time.Second) }
 
 // wait repeats check until it returns nil.
 func (l *lab) wait(what string, check func() error) {

@@ -56,10 +56,8 @@ func (c *company) checkVersions(environment string, want versions) {
 			continue
 		}
 
-		client := &http.Client{Timeout: time.Minute, Transport: &http.Transport{
-			DialContext:       func(context.Context, string, string) (net.Conn, error) { return c.network.Dial(h.Address + ":8080") },
-			DisableKeepAlives: true,
-		}}
+		dial := func(context.Context, string, string) (net.Conn, error) { return c.network.Dial(h.Address + ":8080") }
+		client := &http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
 		for application, version := range want {
 			got, _, err := request(client, http.MethodGet, "http://"+domain(application, environment), application, "")
 			if got != version {
@@ -76,14 +74,15 @@ func (c *company) checkCustomers() {
 	for _, application := range []string{shop, wiki} {
 		c.wait(application+" to accept a record", func() error { return c.customers.checkServing(application, now) })
 		for _, interrupted := range c.customers.takeInterruptions(application) {
-			c.t.Errorf("%s was interrupted from %s to %s: %v", application, interrupted.start.Sub(c.start).Round(time.Second),
-				interrupted.end.Sub(c.start).Round(time.Second), interrupted.cause)
+			c.t.Errorf("%s was interrupted from %s to %s: %v", application, c.elapsed(interrupted.start),
+				c.elapsed(interrupted.end), interrupted.cause)
 		}
 
 		acknowledged := c.customers.acknowledged(application)
 		var stored []string
 		c.wait("the records of "+application, func() (err error) {
-			_, stored, err = request(c.customers.client, http.MethodGet, "https://"+domain(application, prod), application, "")
+			url := "https://" + domain(application, prod)
+			_, stored, err = request(c.customers.client, http.MethodGet, url, application, "")
 			return err
 		})
 		c.checkRecords(application, stored, acknowledged)
@@ -93,7 +92,7 @@ func (c *company) checkCustomers() {
 func (c *company) checkRecords(place string, stored, acknowledged []string) {
 	c.t.Helper()
 	if lost := difference(acknowledged, stored); len(lost) > 0 {
-		c.t.Errorf("%s lacks %d of %d acknowledged records, starting with %s", place, len(lost), len(acknowledged), lost[0])
+		c.t.Errorf("%s lacks %d of %d acknowledged records, such as %s", place, len(lost), len(acknowledged), lost[0])
 	}
 }
 
@@ -214,7 +213,8 @@ func (h *host) listTargets() ([]string, error) {
 // checkBackups takes the night's backup, and restores it into new databases.
 func (c *company) checkBackups() {
 	db := c.hostsIn(tierDB)[0]
-	for application, query := range map[string]string{shop: "select record from records", wiki: "select line from page"} {
+	queries := map[string]string{shop: "select record from records", wiki: "select line from page"}
+	for application, query := range queries {
 		acknowledged := c.customers.acknowledged(application)
 		restored := db.sh(fmt.Sprintf(`muster-restic run >/dev/null
 			runuser -u postgres -- createdb restored_%[1]s

@@ -237,8 +237,8 @@ func (c *company) expectRefusal(r result) {
 	}
 }
 
-// deliver pushes the checkout, and takes it through Staging to Prod. Both steps must succeed at the first attempt, except
-// that they wait for a host that is off.
+// deliver pushes the checkout, and takes it through Staging to Prod. Both steps must succeed at the first attempt,
+// except that they wait for a host that is off.
 func (c *company) deliver(message string) {
 	c.t.Helper()
 	c.push(message)
@@ -266,8 +266,8 @@ func (c *company) revert() {
 	c.deliver("Revert the last commit")
 }
 
-// persist repeats an apply or a promotion until it succeeds, after the cause of its failure is gone. It records each
-// repetition as an intervention, because an unattended pipeline would have stopped at the failure.
+// persist repeats an apply or a promotion until it succeeds, after the cause of its failure is gone. r is the result of
+// the first attempt.
 func (c *company) persist(r result, repeat func() result) {
 	c.t.Helper()
 	const attempts = 3

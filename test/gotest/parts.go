@@ -161,7 +161,7 @@ func fullParts() []part {
 		},
 		{
 			name:    "company",
-			summary: "examples/company for a simulated year of releases, mistakes and failures, in the order of a new seed",
+			summary: "examples/company for a simulated year of releases, mistakes and failures",
 			setup:   []string{setupLab, "--conda sops"},
 			tests:   []selector{lab("./test/company")},
 		},

@@ -143,8 +143,8 @@ func (c *Type) Restore(ctx context.Context, id string, r resource.Release) (reso
 		if removedAlong, err = m.removedWith(ctx, id, w); errors.Is(err, errShared) {
 			return resource.Plan{Effect: resource.Stays, Detail: err.Error()}, nil
 		} else if needed, ok := errors.AsType[*collateralError](err); ok && !r.Purge {
-			// Other packages depend on this one, such as its replacement or another application's. Failing would make it
-			// impossible to remove the application, or to revert the commit that added it.
+			// Other packages depend on this one, such as its replacement or another application's. Failing would make
+			// it impossible to remove the application, or to revert the commit that added it.
 			plan = resource.InUse("it is needed by " + needed.others)
 			plan.Do = func(ctx context.Context) error { return m.setAutomatic(ctx, id, true) }
 			return plan, nil

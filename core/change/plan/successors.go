@@ -282,7 +282,8 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 	return reorder(tasks, contents, position)
 }
 
-// reorder sorts tasks by their positions, and otherwise keeps their order. It returns the renumbered tasks and contents.
+// reorder sorts tasks by their positions, and otherwise keeps their order. It returns the renumbered tasks and
+// contents.
 func reorder(tasks []model.Task, contents map[int][]byte, position []int) ([]model.Task, map[int][]byte) {
 	order := make([]int, len(tasks))
 	for i := range order {
