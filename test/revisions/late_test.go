@@ -524,3 +524,27 @@ func TestFailedHostStandsInForACanaryThatItsRolloutHoldsBack(t *testing.T) {
 	s.expectState(stopped, model.RolloutSucceeded)
 	s.expectState(correction, model.RolloutSucceeded)
 }
+
+func TestAnotherHostStandsInForAHeldCanaryIfTheFailedHostWasSpared(t *testing.T) {
+	s := newShop(t)
+	s.do(setTier(s.p3, "none"))
+	s.setOffline(s.p1, true)
+	s.setOffline(s.p2, true)
+	id := s.do(site(setTemplate("web", "T2 ${v}"), set(prod, "v", bad)).with("batch=1"))
+	s.reconnect(s.p1)
+	s.reconnect(s.p2)
+	s.do(setTier(s.p1, "none"))
+	s.expectStopped(id, untriedReason)
+
+	unrelated := s.do(setTemplate("motd", "M2").with("canary=p2"))
+	s.expectFile("motd", "M1", s.machines...)
+	s.do(control(unrelated, "cancel"))
+
+	// p1 is first by name, but only s1 can try the new version of web.
+	edits := apply(set(prod, "v", "v2"), setTemplate("web", "T3 ${v}"), setTemplate("motd", "M3"))
+	correction := s.do(edits.with("canary=p2"))
+	s.expectLastWaves(correction, "s1", "p1 p2 p3")
+	s.expectState(id, model.RolloutSucceeded)
+	s.expectFile("web", "T3 v2", s.p2)
+	s.expectNever(bad, s.p2)
+}

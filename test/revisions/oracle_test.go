@@ -645,9 +645,10 @@ func (o *oracle) storedRollout(id string) *model.RolloutRow {
 	return ro
 }
 
-// mayReplaceCanary reports whether a host has failed in a stopped rollout that holds the canary of t back.
+// mayReplaceCanary reports whether a stopped rollout holds the canary of t back, and a host may go in its place.
 //
 // Docs: "If the stopped rollout holds the correction's canary back, a failed host becomes the canary."
+// Docs: "and can't try the correction, any host that isn't held back becomes the canary."
 func (o *oracle) mayReplaceCanary(t *trackedRollout, m *machine) bool {
 	if canary := o.machine(t.waves.canary); canary != nil && m.hasFailed && o.awaitsReturn(canary, t) {
 		return true
@@ -655,7 +656,7 @@ func (o *oracle) mayReplaceCanary(t *trackedRollout, m *machine) bool {
 
 	return slices.ContainsFunc(o.rollouts, func(stopped *trackedRollout) bool {
 		_, hasFailed := stopped.failed[m]
-		return hasFailed && stopped.holds[t.waves.canary]
+		return stopped.holds[t.waves.canary] && (hasFailed || o.isSparedHolder(stopped))
 	})
 }
 
@@ -716,13 +717,14 @@ func (o *oracle) release(t *trackedRollout) {
 
 // hasSparedHolder reports whether a released rollout holds hosts back although its failed hosts have succeeded since.
 //
-// Docs: "and can't try the correction, it is released without a successful host."
-func (o *oracle) hasSparedHolder() bool {
-	return slices.ContainsFunc(o.rollouts, func(t *trackedRollout) bool {
-		status := o.rollout(t.id)
-		isStopped := status.Released && o.storedRollout(t.id).Halt == model.RolloutStopped
-		return isStopped && status.Counts.Pending > 0 && status.Counts.Failed == 0
-	})
+// Docs: "If all hosts of the correction are held back, it is released without a successful host."
+func (o *oracle) hasSparedHolder() bool { return slices.ContainsFunc(o.rollouts, o.isSparedHolder) }
+
+// isSparedHolder is like hasSparedHolder for one rollout.
+func (o *oracle) isSparedHolder(t *trackedRollout) bool {
+	status := o.rollout(t.id)
+	isStopped := status.Released && o.storedRollout(t.id).Halt == model.RolloutStopped
+	return isStopped && status.Counts.Pending > 0 && status.Counts.Failed == 0
 }
 
 // isOutOfReach reports whether a host is offline or paused, or waits for a rollout other than t.

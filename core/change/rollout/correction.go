@@ -80,21 +80,50 @@ func correctionsOf(r state.Reader, row *model.RolloutHostRow) (corrections []*mo
 }
 
 // canaryStandIn returns the ID of the host that must replace the canary, or "". If a stopped rollout holds the canary
-// back, its correction has to start on a host that has failed there. The two would otherwise wait for each other.
+// back, its correction has to start on another host, preferably one that has failed there. The two would otherwise wait
+// for each other.
 func (s status) canaryStandIn(r state.Reader) string {
 	isHeldCanary := func(row *model.RolloutHostRow) bool { return row.HostID == s.Waves.Canary && s.isHeldBack(r, row) }
 	if !s.Unreleased || s.Halt != "" || !slices.ContainsFunc(s.rows, isHeldCanary) {
 		return ""
 	}
 
-	for _, holder := range s.stoppedHoldersOf(r, s.Waves.Canary) {
+	holders := s.stoppedHoldersOf(r, s.Waves.Canary)
+	for _, holder := range holders {
 		corrects := func(row *model.RolloutHostRow) bool { return s.mayCorrect(r, holder, row) }
 		if rows := s.where(corrects); len(rows) > 0 {
 			return slices.MinFunc(rows, inTurnOrder).HostID
 		}
 	}
 
+	for _, holder := range holders {
+		if hostID := s.standInForSpared(r, holder); hostID != "" {
+			return hostID
+		}
+	}
+
 	return ""
+}
+
+// standInForSpared returns the ID of a host that can start now if s corrects a holder whose failed hosts were spared,
+// or "". It prefers a host that would try the correction.
+func (s status) standInForSpared(r state.Reader, holder *model.RolloutRow) string {
+	ready := slicesx.Filter(s.in(model.RolloutPending), func(row *model.RolloutHostRow) bool {
+		return s.waitReason(r, row) == ""
+	})
+	if len(ready) == 0 || !s.correctsUntried(r, holder) {
+		return ""
+	}
+
+	slices.SortFunc(ready, inTurnOrder)
+	suspects := load(r, holder).evidence(r).suspects()
+	for _, row := range ready {
+		if s.editsAnyOf(r, row.HostID, suspects) {
+			return row.HostID
+		}
+	}
+
+	return ready[0].HostID
 }
 
 // heldRecoveries returns the failed hosts that should go first, but that a stopped rollout holds back. That rollout may
@@ -173,45 +202,45 @@ func (s status) correctsHolder(r state.Reader) bool {
 	seen := map[string]bool{}
 	for _, row := range s.in(model.RolloutPending) {
 		for _, holder := range s.stoppedHoldersOf(r, row.HostID) {
-			if seen[holder.ID] || holder.Unreleased || !holder.StoppedBy(model.StopUntried) {
-				continue
+			if !seen[holder.ID] && s.correctsUntried(r, holder) {
+				return true
 			}
 
 			seen[holder.ID] = true
-			if s.editsSuspects(r, load(r, holder).evidence(r)) {
-				return true
-			}
 		}
 	}
 
 	return false
 }
 
-// editsSuspects reports whether s changes a suspect application on a host that another rollout's evidence bars.
-func (s status) editsSuspects(r state.Reader, other *evidence) bool {
+// correctsUntried reports whether a released rollout has stopped because of untried values, and s changes a suspect
+// application on a host that it bars.
+func (s status) correctsUntried(r state.Reader, holder *model.RolloutRow) bool {
+	if holder.Unreleased || !holder.StoppedBy(model.StopUntried) {
+		return false
+	}
+
 	isOwn := map[string]bool{}
 	for _, row := range s.rows {
 		isOwn[row.HostID] = true
 	}
 
-	var suspects []string
-	for _, f := range other.failures {
-		suspects = model.Union(suspects, f.suspects)
+	other := load(r, holder).evidence(r)
+	suspects := other.suspects()
+	return slices.ContainsFunc(other.s.in(model.RolloutPending), func(row *model.RolloutHostRow) bool {
+		return isOwn[row.HostID] && other.verdictOn(row) == barred && s.editsAnyOf(r, row.HostID, suspects)
+	})
+}
+
+// editsAnyOf reports whether a host's turn would change one of the applications with some IDs.
+func (s status) editsAnyOf(r state.Reader, hostID string, appIDs []string) bool {
+	next, err := s.foresee(r, hostID)
+	if err != nil {
+		return false
 	}
 
-	return slices.ContainsFunc(other.s.in(model.RolloutPending), func(row *model.RolloutHostRow) bool {
-		if !isOwn[row.HostID] || other.verdictOn(row) != barred {
-			return false
-		}
-
-		next, err := s.foresee(r, row.HostID)
-		if err != nil {
-			return false
-		}
-
-		edited := differingApplications(targetValues(r, s.OrgID, row.HostID), next.to)
-		return slices.ContainsFunc(edited, func(appID string) bool { return slices.Contains(suspects, appID) })
-	})
+	edited := differingApplications(targetValues(r, s.OrgID, hostID), next.to)
+	return slices.ContainsFunc(edited, func(appID string) bool { return slices.Contains(appIDs, appID) })
 }
 
 // isRecovering reports whether a stopped rollout has yet to decide whether it continues after a retry.
@@ -318,6 +347,10 @@ func (s status) followsAnother(r state.Reader) bool {
 
 		other := load(r, ro)
 		if other.isAboutToRelease(r) { // that changes what the held hosts would receive
+			return true
+		}
+
+		if other.canaryStandIn(r) != "" { // it only seems to be blocked
 			return true
 		}
 

@@ -238,6 +238,15 @@ func differingApplications(a, b plan.HostValues) []string {
 // hasDoubts reports whether there are failures to answer for, apart from those in the source of a promotion.
 func (e *evidence) hasDoubts() bool { return len(e.failures) > 0 }
 
+// suspects returns the IDs of the applications that are suspects of any failure.
+func (e *evidence) suspects() (appIDs []string) {
+	for _, f := range e.failures {
+		appIDs = model.Union(appIDs, f.suspects)
+	}
+
+	return appIDs
+}
+
 // needsVerdicts reports whether any host can have another verdict than vouched.
 func (e *evidence) needsVerdicts() bool { return e.hasDoubts() || e.source().hasDoubts() }
 
