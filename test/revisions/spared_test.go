@@ -199,6 +199,24 @@ func TestHostThatFailsTheSettingInAnotherApplicationDoesNotPassItsRetry(t *testi
 	s.expectUntouched(lb)
 }
 
+func TestFailedSettingIsBarredForAnApplicationThatFailsItInAnotherRollout(t *testing.T) {
+	s := newShop(t)
+	s.addCache(s.p3)
+	id := s.do(apply(set(prod, "v", bad)).with("canary=p1"))
+	s.do(apply(setTier(s.p1, "none")))
+	s.do(apply(setTier(s.p1, "cache")))
+
+	// After this edit, only the hosts of cache would receive the value.
+	s.do(apply(set(rolePath("web"), "v", "v1")))
+	s.do(apply())
+	s.expectNever(bad, s.p3)
+	s.expectStopped(id, untriedReason+" (application cache: setting v)")
+
+	s.do(apply(set(prod, "v", "v2")))
+	s.expectFile("cache", "C1 v2", s.p1, s.p3)
+	s.expectState(s.successorOf(id), model.RolloutSucceeded)
+}
+
 func TestOneHostGoesAloneIfStagingMayOnlyHaveAvoidedAFailure(t *testing.T) {
 	onlyIf := func(condition, text string) request {
 		return setTemplate("web", "T2 <#if "+condition+">"+text+"</#if>")

@@ -146,6 +146,7 @@ func (s status) evidence(r state.Reader) *evidence {
 		e.addFailures(row, plan.LoadValues(r, s.OrgID, startedFrom[row.HostID]))
 	}
 
+	e.failures = append(e.failures, e.failuresElsewhere()...)
 	if u, ok := state.Get[model.UnreleasedRow](r, s.Key()); ok {
 		e.isUndone = changesNothing(r, u)
 	}
@@ -227,6 +228,47 @@ func (e *evidence) addFailures(row *model.RolloutHostRow, before plan.HostValues
 			e.failures = append(e.failures, failed)
 		}
 	}
+}
+
+// failuresElsewhere returns a failure for each witness that is now failing a failed setting in an application that is
+// not a suspect. Another rollout has brought it that application, so the rows of this one don't show the failure.
+func (e *evidence) failuresElsewhere() (failures []failure) {
+	suspects := e.suspects()
+	if len(suspects) == 0 {
+		return nil
+	}
+
+	hasFailed := func(_ string, value plan.Value) bool {
+		return slices.ContainsFunc(e.failures, func(f failure) bool { return f.hasFailedSetting(value) })
+	}
+
+	for _, hostID := range slices.Sorted(maps.Keys(e.witnesses)) {
+		unresolved := plan.HostFailures(e.r, hostID)
+		if len(unresolved) == 0 {
+			continue
+		}
+
+		sent := plan.LoadValues(e.r, e.s.OrgID, agents.Baseline(e.r, hostID))
+		f := failure{row: e.witnesses[hostID].row, values: plan.HostValues{}, before: plan.HostValues{}}
+		for _, task := range unresolved {
+			// The other rollout answers for the rest of the application, so only the failed settings count as new.
+			values := sent[task.AppID]
+			rest := values
+			rest.Settings = maps.Clone(values.Settings)
+			maps.DeleteFunc(rest.Settings, hasFailed)
+			if len(rest.Settings) < len(values.Settings) && !slices.Contains(suspects, task.AppID) {
+				f.values[task.AppID] = values
+				f.before[task.AppID] = rest
+			}
+		}
+
+		if len(f.values) > 0 {
+			f.suspects = slices.Sorted(maps.Keys(f.values))
+			failures = append(failures, f)
+		}
+	}
+
+	return failures
 }
 
 // differingApplications returns the IDs of the applications that have other values in a than in b, or are only in one.
