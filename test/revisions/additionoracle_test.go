@@ -4,8 +4,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/muster-hq/muster/fsm/model"
 )
 
 // The setting items is a list that several levels add to. The file of web shows it at the end of the value of x. A row
@@ -29,8 +27,29 @@ func splitItem(item string) (name, text string) {
 	return "", item
 }
 
-// itemRows returns the values of the rows from which a host's items are combined, in order.
-func (d desired) itemRows(m *machine) (values []string) {
+// itemRow is one of the rows from which a host's items are combined.
+type itemRow struct {
+	key   string // of its input
+	value string
+}
+
+// itemInputKey returns the key of the input for a row of items. Two additions with equal values are different inputs,
+// unless they are at the same level and can therefore only be on different hosts.
+func itemInputKey(m *machine, owner, value string) string {
+	switch {
+	case !strings.HasPrefix(value, "+"):
+		return itemsKey
+	case owner == m.env:
+		return itemsKey + " of the environment"
+	case owner == m.name:
+		return itemsKey + " of the host"
+	}
+
+	return itemsKey + " of " + owner
+}
+
+// itemRows returns the rows from which a host's items are combined, in order.
+func (d desired) itemRows(m *machine) (rows []itemRow) {
 	// Only the role web can have an ordinary setting, which comes before the additions of both roles.
 	owners := []string{"org", m.env, "base", "web", m.name}
 	if !strings.HasPrefix(d[row{settingRow, "web", itemsKey}], "+") {
@@ -44,20 +63,20 @@ func (d desired) itemRows(m *machine) (values []string) {
 		}
 
 		if !strings.HasPrefix(value, "+") {
-			values = nil
+			rows = nil
 		}
 
-		values = append(values, value)
+		rows = append(rows, itemRow{itemInputKey(m, owner, value), value})
 	}
 
-	return values
+	return rows
 }
 
 // items returns the result of itemsTemplate on a host.
 func (d desired) items(m *machine) (rendered string) {
 	var all []string
-	for _, value := range d.itemRows(m) {
-		for _, item := range itemsIn(value) {
+	for _, r := range d.itemRows(m) {
+		for _, item := range itemsIn(r.value) {
 			name, _ := splitItem(item)
 			i := slices.IndexFunc(all, func(old string) bool { return old == item || strings.HasPrefix(old, name+"=") })
 			if i < 0 {
@@ -80,31 +99,35 @@ func (d desired) items(m *machine) (rendered string) {
 //
 // Docs: "Each addition counts as a setting of its own, without the entries that a higher level replaces."
 func itemInputs(m *machine, views []desired) inputs {
-	count := map[string]int{}
+	count := map[itemRow]int{}
 	for _, view := range views {
-		for _, value := range model.Union(nil, withoutReplacedItems(view.itemRows(m))) {
-			count[value]++
+		for _, r := range withoutReplacedItems(view.itemRows(m)) {
+			count[r]++
 		}
 	}
 
 	all := inputs{}
-	for value, n := range count {
-		all[input{"web", itemsKey, value}] = n == len(views)
+	for r, n := range count {
+		all[input{"web", r.key, r.value}] = n == len(views)
 	}
 
 	return all
 }
 
 // withoutReplacedItems returns rows without the items whose name a later row has too. It omits rows that become empty.
-func withoutReplacedItems(rows []string) (remaining []string) {
-	for i, value := range rows {
-		later := itemsIn(strings.Join(rows[i+1:], ","))
-		items := slices.DeleteFunc(itemsIn(value), func(item string) bool {
+func withoutReplacedItems(rows []itemRow) (remaining []itemRow) {
+	for i, r := range rows {
+		var later []string
+		for _, other := range rows[i+1:] {
+			later = append(later, itemsIn(other.value)...)
+		}
+
+		items := slices.DeleteFunc(itemsIn(r.value), func(item string) bool {
 			name, _ := splitItem(item)
 			return slices.ContainsFunc(later, func(other string) bool { return strings.HasPrefix(other, name+"=") })
 		})
 		if len(items) > 0 {
-			remaining = append(remaining, strings.Join(items, ","))
+			remaining = append(remaining, itemRow{r.key, strings.Join(items, ",")})
 		}
 	}
 
@@ -178,6 +201,7 @@ func TestRareSequencesWithAdditionsKeepTheInvariants(t *testing.T) {
 	s := newServer(t)
 	for name, seed := range map[string]uint64{
 		"a failed addition would be part of another list":  4029879369061924948,
+		"two additions have the same remainder":            15902800487387460997,
 		"a spared host fails the value in another rollout": 6773114753299563622,
 		"a spared host's rollout holds a canary back":      8371593679074150370,
 		"only the remainder of an addition has failed":     10961575668270733250,

@@ -204,7 +204,7 @@ func (o *oracle) awaitsNewHosts(t *trackedRollout, m *machine, in input) bool {
 	}
 
 	isPartOfInput := func(value string) bool {
-		if in.key == itemsKey {
+		if strings.HasPrefix(in.key, itemsKey) {
 			return slices.Contains(itemsIn(value), itemsIn(in.value)[0])
 		}
 
