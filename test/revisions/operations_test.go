@@ -816,11 +816,11 @@ func (o *oracle) describeOpenRollouts() (text string) {
 	return text
 }
 
-// finishTrack finishes the rollouts. It sends one request for repairs if a rollout stays stopped, or if an obstacle may
-// have left failed work that no correction concerns.
+// finishTrack finishes the rollouts. It sends one request for repairs if a rollout stays stopped, or if a machine may
+// have failed work that no correction concerns.
 func (o *oracle) finishTrack(repair request) {
 	o.finishRollouts()
-	if !o.hadObstacle && len(list[model.Rollout](o.cluster, org+"/rollouts/?state=stopped")) == 0 {
+	if !o.needsRepair && len(list[model.Rollout](o.cluster, org+"/rollouts/?state=stopped")) == 0 {
 		return
 	}
 

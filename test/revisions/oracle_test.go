@@ -114,7 +114,7 @@ type oracle struct {
 	migrations   []migration
 	overrides    []int // the revisions that each site overrides
 	editsRepair  bool  // edits are sent as an apply with repairs
-	hadObstacle  bool  // some machine has had an obstacle
+	needsRepair  bool  // some machine may have failed work that no correction finishes
 	hasReapplied bool  // someone has asked hosts to reapply their desired state
 
 	isStaged     bool              // Prod is promoted from Staging

@@ -39,7 +39,7 @@ func (g *generator) webHost() string {
 func obstruct(host string, with obstacle) operation {
 	return operation{fmt.Sprintf("%s has the obstacle %+v", host, with), func(o *oracle) {
 		if m := o.machine(host); m != nil {
-			o.hadObstacle = true
+			o.needsRepair = true
 			m.obstacle = with
 		}
 	}}

@@ -141,6 +141,25 @@ func (o *oracle) checkRemovals(m *machine, steps []step) {
 	}
 }
 
+// recordWithheldRemovals notes if a new order omits a failed removal because the application is assigned again. If the
+// host then loses the application before its turn, only a repair finishes that removal.
+//
+// Docs: "While the host waits for its turn to get `db` back, Muster refuses new retries of the removal"
+func (o *oracle) recordWithheldRemovals(m *machine, steps []step) {
+	head := o.latest()
+	if m.env == "Prod" {
+		head = o.prodHead()
+	}
+
+	for _, failed := range m.failed {
+		app := failed.Origin.Application
+		isOmitted := !slices.ContainsFunc(steps, func(s step) bool { return s.Origin.Application == app })
+		if failed.uninstalls() && isOmitted && head.hasApp(m, app) {
+			o.needsRepair = true
+		}
+	}
+}
+
 // awaitedBy returns the rollouts for which a machine's open order had to wait if they restore an application.
 //
 // Docs: "A host's turn doesn't wait for a later rollout"

@@ -93,6 +93,7 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 	o.checkMigration(m, steps)
 	o.checkTasks(m, steps)
 	o.checkRemovals(m, steps)
+	o.recordWithheldRemovals(m, steps)
 
 	// Docs: "A host skips the tasks after a failed one, so it can have a part of a change"
 	uncertain := o.uncertain[m.name]
