@@ -305,6 +305,17 @@ func TestCorrectionReachesTheDatabaseBeforeTheFailedHostIsRetried(t *testing.T) 
 	s.expectOrder("z1: write /etc/db D3", "a1: write /etc/app A3", "a2: write /etc/app A3")
 }
 
+func TestDatabaseDoesNotReceiveAFailedValueBeforeTheFailedHostIsRetried(t *testing.T) {
+	s, _, _, z1 := newStack(t)
+	s.do(site(setTemplate("db", "D2"), setTemplate("app", bad)).with("batch=1"))
+	s.forget()
+	s.expectState(s.do(site(setTemplate("db", "D3"), install(z1, "app"))), model.RolloutStopped)
+	s.expectUntouched(z1)
+
+	s.expectState(s.do(site(setTemplate("app", "A3"))), model.RolloutSucceeded)
+	s.expectFile("app", "A3", z1)
+}
+
 func TestOrderAppliesWithinEachEnvironment(t *testing.T) {
 	s, _, _, z1 := newStack(t)
 	s.addHost("Staging", "sz", "db")

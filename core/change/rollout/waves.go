@@ -748,15 +748,20 @@ func rank(row *model.RolloutHostRow) int {
 // recoveryQueue returns the pending hosts that may start while the hosts in first have yet to pass.
 func (s status) recoveryQueue(r state.Reader, pending, first []*model.RolloutHostRow) []*model.RolloutHostRow {
 	order := s.sequence(r, pending)
+	evidence := sync.OnceValue(func() *evidence { return s.evidence(r) })
 	return slices.DeleteFunc(pending, func(row *model.RolloutHostRow) bool {
 		// A host that has failed again is not in first, but may be retried.
 		if slices.Contains(first, row) || (row.Failing == model.FailingThis && s.retries(row)) {
 			return false
 		}
 
-		// The correction for a web server may be on its database. That host can go first if it already has the
-		// revisions that failed.
-		return !order.precedes(row, first...) || !delivery.HasReplaced(r, s.RolloutRow, row.HostID)
+		// The correction for a web server may be on its database. That host can go first if it has had a turn before.
+		if !order.precedes(row, first...) || !delivery.HasReplaced(r, s.RolloutRow, row.HostID) {
+			return true
+		}
+
+		// It may still lack a value that has failed, and then it has to wait like any other host.
+		return evidence().verdictOn(row) == barred
 	})
 }
 
