@@ -33,10 +33,41 @@ func (o *oracle) mustHave(r *revision, m *machine) bool {
 		return r.isReleased || r.turns[m.name]
 	}
 
+	if !r.turns[m.name] || r.isWithdrawable || o.wouldLoseAssignedApp(m, r) {
+		return false
+	}
+
 	rows := o.withOrderedRoles(r.rollout.rows())
-	return r.turns[m.name] && !r.isWithdrawable && !slices.ContainsFunc(o.revisions[r.number:], func(later *revision) bool {
+	return !slices.ContainsFunc(o.revisions[r.number:], func(later *revision) bool {
 		return later.rollout != r.rollout && later.mayHave(m) && o.withOrderedRoles(later.rows).overlaps(rows)
 	})
+}
+
+// wouldLoseAssignedApp reports whether an edit after a canceled revision takes an application from a host, although
+// the host would keep it without its canceled revisions.
+//
+// Docs: "Muster also withdraws the revision if a later edit would otherwise uninstall an application that your site
+// still assigns."
+func (o *oracle) wouldLoseAssignedApp(m *machine, canceled *revision) bool {
+	mayHave := func(r *revision) bool { return r.mayHave(m) }
+	for _, edit := range o.revisions[canceled.number+1:] {
+		if edit.rollout == canceled.rollout || !edit.mayHave(m) {
+			continue
+		}
+
+		before := stateOf(o.revisions[:edit.number], mayHave)
+		after := stateOf(o.revisions[:edit.number+1], mayHave)
+		site := stateOf(o.revisions[:edit.number+1], func(r *revision) bool {
+			return r == edit || (mayHave(r) && !r.isCanceled)
+		})
+		for _, app := range appNames() {
+			if before.hasApp(m, app) && !after.hasApp(m, app) && site.hasApp(m, app) {
+				return true
+			}
+		}
+	}
+
+	return false
 }
 
 // withOrderedRoles returns some rows, and the roles that a role among them comes after. A revision also depends on the
