@@ -56,6 +56,18 @@ func TestHostThatIsStillWorkingWaitsForTheFailedHostOfAJoinedRollout(t *testing.
 	s.expectNever(bad, s.p1, s.p3)
 }
 
+func TestFailedHostGoesFirstAlthoughAJoinHasCanceledItsRetry(t *testing.T) {
+	s := newShop(t)
+	s.do(apply(set(prod, "v", bad)).with("canary=p1"))
+	s.do(set(s.p1.path(), "v", "v1"))
+	id := s.do(apply(set(staging, "v", bad)).with("canary=s1"))
+	s.start(control(id, "retry"))
+	s.lead()
+
+	correction := s.do(site(set(prod, "v", "v2"), set(staging, "v", "v2")))
+	s.expectLastWaves(correction, "s1", "p1", "p2 p3")
+}
+
 func TestJoinedRolloutKeepsTheBatchForHostsThatItFindsLater(t *testing.T) {
 	s := newShop(t)
 	s.do(control(s.start(set(staging, "v", "v2").with("batch=2")), "pause"))

@@ -456,7 +456,7 @@ func isBehindPromotion(r state.Reader, u *model.UnreleasedRow, hostID string) bo
 }
 
 // HasFailedReplaced reports whether a host has revisions of a rollout that ro replaces, and has failed its turn there.
-// Unlike FailingIn, it does not count a turn that is merely unfinished.
+// Unlike FailingIn, it does not count a first attempt that is merely unfinished.
 func HasFailedReplaced(r state.Reader, ro *model.RolloutRow, hostID string) bool {
 	own, ok := state.Get[model.UnreleasedRow](r, ro.Key())
 	if !ok || isBehindPromotion(r, own, hostID) {
@@ -465,7 +465,13 @@ func HasFailedReplaced(r state.Reader, ro *model.RolloutRow, hostID string) bool
 
 	return slices.ContainsFunc(revision.PositionOf(r, hostID), func(id string) bool {
 		row, hadTurn := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(model.RolloutKey(ro.OrgID, id), hostID))
-		return hadTurn && row.State == model.RolloutFailed && slices.Contains(own.Replaces, id)
+		if !hadTurn || !slices.Contains(own.Replaces, id) {
+			return false
+		}
+
+		// A retry that is unfinished, or was canceled when ro took over, has resolved nothing.
+		isRetryUnfinished := len(row.FailedWith) > 0 && (row.State.Open() || row.State == model.RolloutCanceled)
+		return row.State == model.RolloutFailed || isRetryUnfinished
 	})
 }
 
