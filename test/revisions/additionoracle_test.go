@@ -201,6 +201,7 @@ func TestRareSequencesWithAdditionsKeepTheInvariants(t *testing.T) {
 	s := newServer(t)
 	for name, seed := range map[string]uint64{
 		"a failed addition would be part of another list":    4029879369061924948,
+		"a rollout with a spared host stops for drift":       6909323133609432414,
 		"a join cancels the retry of a failed host":          12791081407633569852,
 		"a canceled label would cost a host an application":  17810601523987954768,
 		"a host that goes first has missed the failed value": 4160144380699828372,

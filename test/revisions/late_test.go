@@ -548,3 +548,20 @@ func TestAnotherHostStandsInForAHeldCanaryIfTheFailedHostWasSpared(t *testing.T)
 	s.expectFile("web", "T3 v2", s.p2)
 	s.expectNever(bad, s.p2)
 }
+
+func TestHostThatIsStillFailingStandsInRatherThanOneThatHasRecovered(t *testing.T) {
+	s := newShop(t)
+	for _, m := range s.prodHosts() {
+		s.setOffline(m, true)
+	}
+
+	id := s.do(site(set(prod, "v", bad), set(staging, "v", "s2")).with("batch=1"))
+	s.reconnect(s.p1)
+	s.do(set(s.p1.path(), "v", "v1"))
+	s.do(control(id, "resume"))
+	s.reconnect(s.p2)
+	s.reconnect(s.p3)
+
+	correction := s.do(site(set(prod, "v", "v2"), set(prod, "w", "w2")).with("canary=p3"))
+	s.expectLastWaves(correction, "p2", "p1 p3")
+}

@@ -90,7 +90,8 @@ func (s status) canaryStandIn(r state.Reader) string {
 
 	holders := s.stoppedHoldersOf(r, s.Waves.Canary)
 	for _, holder := range holders {
-		corrects := func(row *model.RolloutHostRow) bool { return s.mayCorrect(r, holder, row) }
+		stopped := load(r, holder)
+		corrects := func(row *model.RolloutHostRow) bool { return s.mayCorrect(r, stopped, row) }
 		if rows := s.where(corrects); len(rows) > 0 {
 			return slices.MinFunc(rows, inTurnOrder).HostID
 		}
@@ -172,11 +173,15 @@ func (s status) holdersOf(r state.Reader, hostID string) []*model.RolloutRow {
 }
 
 // mayCorrect reports whether a host can take its turn now, and that turn changes an application with which the host
-// has failed in a stopped rollout.
-func (s status) mayCorrect(r state.Reader, stopped *model.RolloutRow, row *model.RolloutHostRow) (isShared bool) {
+// has failed in a stopped rollout. A host that has been spared since counts only if no other host is still failing.
+func (s status) mayCorrect(r state.Reader, stopped status, row *model.RolloutHostRow) (isShared bool) {
 	there, ok := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(stopped.Key(), row.HostID))
-	hasFailed := ok && (there.State == model.RolloutFailed || len(there.FailedWith) > 0) // it may have been spared since
-	if !hasFailed || row.State != model.RolloutPending || s.waitReason(r, row) != "" {
+	if !ok || row.State != model.RolloutPending {
+		return false
+	}
+
+	hasFailed := there.State == model.RolloutFailed || (len(there.FailedWith) > 0 && !stopped.hasFailingHosts())
+	if !hasFailed || s.waitReason(r, row) != "" {
 		return false
 	}
 
