@@ -201,6 +201,7 @@ func TestRareSequencesWithAdditionsKeepTheInvariants(t *testing.T) {
 	s := newServer(t)
 	for name, seed := range map[string]uint64{
 		"a failed addition would be part of another list":    4029879369061924948,
+		"an action sets x on hosts with different items":     2885877508811370477,
 		"a rollout with a spared host stops for drift":       6909323133609432414,
 		"a join cancels the retry of a failed host":          12791081407633569852,
 		"a canceled label would cost a host an application":  17810601523987954768,

@@ -30,6 +30,9 @@ const allKeys = "*"
 // membersKey is the key of the input with the members of a host list.
 const membersKey = "members"
 
+// combinedItemsKey is the key of the input with the list that results from all rows of items.
+const combinedItemsKey = "combined items"
+
 // inputs has the inputs that a machine may have. Those that it certainly has are true.
 type inputs map[input]bool
 
@@ -58,8 +61,12 @@ func inputsOf(m *machine, files map[string]string, views ...desired) inputs {
 		}
 
 		placeholders := strings.Fields(template(app, ""))
-		for i, value := range words[1:] {
+		for i, word := range words[1:] {
+			value, items, hasItems := strings.Cut(word, "/")
 			all[input{app, strings.Trim(placeholders[i], "${}"), value}] = true
+			if hasItems {
+				all[input{app, combinedItemsKey, items}] = true
+			}
 		}
 
 		if app == "web" {
