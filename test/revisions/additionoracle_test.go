@@ -200,18 +200,19 @@ func TestRareSequencesWithAdditionsKeepTheInvariants(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
 	for name, seed := range map[string]uint64{
-		"a failed addition would be part of another list":    4029879369061924948,
-		"an action sets x on hosts with different items":     2885877508811370477,
-		"a rollout with a spared host stops for drift":       6909323133609432414,
-		"a join cancels the retry of a failed host":          12791081407633569852,
-		"a canceled label would cost a host an application":  17810601523987954768,
-		"a host that goes first has missed the failed value": 4160144380699828372,
-		"a failed removal awaits a return that never comes":  4824412157858697418,
-		"two additions have the same remainder":              15902800487387460997,
-		"a spared host fails the value in another rollout":   6773114753299563622,
-		"a spared host's rollout holds a canary back":        8371593679074150370,
-		"only the remainder of an addition has failed":       10961575668270733250,
-		"an edit is queued behind a failed migration":        10251975795247875459,
+		"a failed addition would be part of another list":        4029879369061924948,
+		"a failed host's retry is skipped before the correction": 2887019120211780944,
+		"an action sets x on hosts with different items":         2885877508811370477,
+		"a rollout with a spared host stops for drift":           6909323133609432414,
+		"a join cancels the retry of a failed host":              12791081407633569852,
+		"a canceled label would cost a host an application":      17810601523987954768,
+		"a host that goes first has missed the failed value":     4160144380699828372,
+		"a failed removal awaits a return that never comes":      4824412157858697418,
+		"two additions have the same remainder":                  15902800487387460997,
+		"a spared host fails the value in another rollout":       6773114753299563622,
+		"a spared host's rollout holds a canary back":            8371593679074150370,
+		"only the remainder of an addition has failed":           10961575668270733250,
+		"an edit is queued behind a failed migration":            10251975795247875459,
 	} {
 		t.Run(name, func(t *testing.T) { s.checkSequenceWithAdditions(t, seed) })
 	}

@@ -68,6 +68,24 @@ func TestFailedHostGoesFirstAlthoughAJoinHasCanceledItsRetry(t *testing.T) {
 	s.expectLastWaves(correction, "s1", "p1", "p2 p3")
 }
 
+func TestFailedHostGoesFirstAlthoughItsRetryWasSkipped(t *testing.T) {
+	s := newShop(t)
+	id := s.do(site(setTemplate("web", "T2"), setTemplate("motd", crash)).with("canary=s1"))
+	removal := s.do(setTier(s.s1, "none").with("batch=1"))
+	s.start(control(id, "retry"))
+	s.lead()
+
+	// These reverts leave nothing of the change that was queued for the retry.
+	revert := s.start(control(removal, "revert"))
+	s.do(control(revert, "revert"))
+	if got := s.rollout(id).Counts; got.Skipped != 1 {
+		t.Fatalf("the counts are %+v, want s1 to be skipped", got)
+	}
+
+	s.do(setTemplate("motd", "M2").with("canary=p1"))
+	s.expectFile("motd", "M2", s.s1)
+}
+
 func TestJoinedRolloutKeepsTheBatchForHostsThatItFindsLater(t *testing.T) {
 	s := newShop(t)
 	s.do(control(s.start(set(staging, "v", "v2").with("batch=2")), "pause"))

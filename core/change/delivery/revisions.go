@@ -420,8 +420,7 @@ func FailingIn(r state.Reader, ro *model.RolloutRow, hostID string) (failing mod
 		}
 
 		// A host that is still working on a replaced rollout has not passed it either.
-		hasPassed := row.State == model.RolloutSucceeded || row.State == model.RolloutSkipped
-		if slices.Contains(own.Replaces, id) && (!hasPassed || isStillSpared(r, own, row)) {
+		if slices.Contains(own.Replaces, id) && (!hasPassed(r, row) || isStillSpared(r, own, row)) {
 			return model.FailingThis
 		}
 
@@ -431,6 +430,16 @@ func FailingIn(r state.Reader, ro *model.RolloutRow, hostID string) (failing mod
 	}
 
 	return failing
+}
+
+// hasPassed reports whether a host has ended its turn without a failure. A retry is skipped if another revision has
+// taken over its work, and that says nothing about the host until its failures are gone.
+func hasPassed(r state.Reader, row *model.RolloutHostRow) bool {
+	if row.State == model.RolloutSkipped {
+		return len(row.FailedWith) == 0 || len(plan.HostFailures(r, row.HostID)) == 0
+	}
+
+	return row.State == model.RolloutSucceeded
 }
 
 // isStillSpared reports whether a host has finished a replaced rollout without trying its values, and is spared those
@@ -469,9 +478,8 @@ func HasFailedReplaced(r state.Reader, ro *model.RolloutRow, hostID string) bool
 			return false
 		}
 
-		// A retry that is unfinished, or was canceled when ro took over, has resolved nothing.
-		isRetryUnfinished := len(row.FailedWith) > 0 && (row.State.Open() || row.State == model.RolloutCanceled)
-		return row.State == model.RolloutFailed || isRetryUnfinished
+		// A retry changes the row's state, even if it is unfinished, canceled or skipped.
+		return row.State == model.RolloutFailed || (len(row.FailedWith) > 0 && !hasPassed(r, row))
 	})
 }
 
