@@ -817,10 +817,11 @@ func (o *oracle) describeOpenRollouts() (text string) {
 }
 
 // finishTrack finishes the rollouts. It sends one request for repairs if a rollout stays stopped, or if a machine may
-// have failed work that no correction concerns.
+// have failed or waiting work that no correction concerns.
 func (o *oracle) finishTrack(repair request) {
 	o.finishRollouts()
-	if !o.needsRepair && len(list[model.Rollout](o.cluster, org+"/rollouts/?state=stopped")) == 0 {
+	isStopped := len(list[model.Rollout](o.cluster, org+"/rollouts/?state=stopped")) > 0
+	if !isStopped && !o.needsRepair && !slices.ContainsFunc(o.machines, o.awaitsCanceledOrder) {
 		return
 	}
 
@@ -829,6 +830,16 @@ func (o *oracle) finishTrack(repair request) {
 	o.expectRepairs("")
 	o.observe()
 	o.finishRollouts()
+}
+
+// awaitsCanceledOrder reports whether a machine waits for a role, and has a canceled revision that puts a role first.
+//
+// Docs: "Hosts that received it keep it until a [repair](repairs.md) or a revert."
+func (o *oracle) awaitsCanceledOrder(m *machine) bool {
+	return m.waitsForRole && slices.ContainsFunc(o.revisions, func(r *revision) bool {
+		hasOrder := slices.ContainsFunc(r.rows.sortedRows(), func(written row) bool { return afterOf(r.rows[written]) != "" })
+		return r.isCanceled && r.mayHave(m) && hasOrder
+	})
 }
 
 // finishRollouts unblocks the rollouts until that has no more effect.

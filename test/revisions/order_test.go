@@ -316,6 +316,22 @@ func TestDatabaseDoesNotReceiveAFailedValueBeforeTheFailedHostIsRetried(t *testi
 	s.expectFile("app", "A3", z1)
 }
 
+func TestRepairWithdrawsACanceledRevisionThatMakesItsHostWaitForARole(t *testing.T) {
+	s := newShop(t)
+	s.do(site(createApplication(application("app")), setTemplate("app", "A1 ${x}"),
+		createRole("db", "label.tier:db", "motd"), createRole("app", "label.tier:app", "app")))
+
+	afterDB := updateRole("app", "label.tier:app", "app")
+	afterDB.body.(object)["after"] = []string{"db"}
+	id := s.pauseAfter(s.p1, site(afterDB, set(prod, "v", "v2")))
+	s.do(control(id, "cancel"))
+	s.do(setTier(s.p1, "app"))
+	s.expectHostWaiting(s.p1, "has installed the role db")
+
+	s.expectFinishedBy(apply())
+	s.expectFile("app", "A1 x0", s.p1)
+}
+
 func TestOrderAppliesWithinEachEnvironment(t *testing.T) {
 	s, _, _, z1 := newStack(t)
 	s.addHost("Staging", "sz", "db")

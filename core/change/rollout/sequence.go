@@ -283,7 +283,7 @@ func (s status) hostWait(r state.Reader, row *model.RolloutHostRow) (reason stri
 		return "", false
 	}
 
-	return reason, s.endsRoleWait(row)
+	return reason, s.endsRoleWait(row) || (reason != "" && s.withdrawsRoleWait(r, row))
 }
 
 // isAheadOfWait reports whether the rollout has queued changes for a host, and all of them precede the first change
@@ -328,4 +328,15 @@ func (s status) isBehindHalted(r state.Reader, row *model.RolloutHostRow) bool {
 // installation is waiting for, so the rollout decides when both can go.
 func (s status) endsRoleWait(row *model.RolloutHostRow) bool {
 	return s.Unreleased && row.State != model.RolloutRunning && delivery.ChangesRoles(row.Order)
+}
+
+// withdrawsRoleWait reports whether a host waits for a role only because of canceled revisions that its turn in a
+// repair withdraws. That role may never have a host.
+func (s status) withdrawsRoleWait(r state.Reader, row *model.RolloutHostRow) (endsWait bool) {
+	if !isRepair(s.RolloutRow) || row.State == model.RolloutRunning || !workOf(r, s.RolloutRow, row.HostID).withdraws() {
+		return false
+	}
+
+	err := s.inspectTurn(r, row.HostID, func(tx *state.Tx) { endsWait = delivery.RoleWaitReason(tx, row.HostID) == "" })
+	return err == nil && endsWait
 }
