@@ -478,6 +478,11 @@ func HasFailedReplaced(r state.Reader, ro *model.RolloutRow, hostID string) bool
 			return false
 		}
 
+		// A host that is repaired, and only awaits its health check, may be healthy.
+		if row.State == model.RolloutRunning && len(plan.HostFailures(r, hostID)) == 0 {
+			return false
+		}
+
 		// A retry changes the row's state, even if it is unfinished, canceled or skipped.
 		return row.State == model.RolloutFailed || (len(row.FailedWith) > 0 && !hasPassed(r, row))
 	})
