@@ -169,7 +169,8 @@ func (o *oracle) withholdsFailedInput(id string) bool {
 				continue
 			}
 
-			if o.isAwaited(id, hosts, in) || o.awaitsNewHosts(o.tracked(id), t.machine, in) {
+			tracked := o.tracked(id)
+			if o.isAwaited(id, hosts, in) || o.isAwaitedInTurn(tracked, hosts, in) || o.awaitsNewHosts(tracked, t.machine, in) {
 				return true
 			}
 		}
@@ -198,6 +199,25 @@ func (o *oracle) isAwaited(id string, hosts []model.RolloutHost, in input) bool 
 			(m.env == "Prod" && o.prodHead().hasApp(m, in.app))
 		readsList := in.key == membersKey && hasApp
 		return h.State == model.RolloutPending && (isDesired || readsList) && !o.inputs[m][in]
+	})
+}
+
+// isAwaitedInTurn is like isAwaited for what a host's turn would bring it. The newest desired state may lack that input
+// because of another rollout, which can't go first while a failing host stops it. t may be nil.
+//
+// Docs: "A value or a combination of values that has failed, and that no host has passed | The rollout stays stopped."
+func (o *oracle) isAwaitedInTurn(t *trackedRollout, hosts []model.RolloutHost, in input) bool {
+	isFailing := func(other *trackedRollout) bool {
+		return other != t && !other.isOver && other.state == model.RolloutStopped && other.counts.Failed > 0
+	}
+	if t == nil || !slices.ContainsFunc(o.rollouts, isFailing) {
+		return false
+	}
+
+	return slices.ContainsFunc(hosts, func(h model.RolloutHost) bool {
+		m := o.machine(h.Host)
+		p, isKnown := o.placeIn(t, m)
+		return h.State == model.RolloutPending && isKnown && p.after.inputs(m)[in] && !o.inputs[m][in]
 	})
 }
 
