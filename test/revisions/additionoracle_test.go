@@ -201,6 +201,7 @@ func TestRareSequencesWithAdditionsKeepTheInvariants(t *testing.T) {
 	s := newServer(t)
 	for name, seed := range map[string]uint64{
 		"a failed addition would be part of another list":        4029879369061924948,
+		"a release finds its late hosts behind a pause":          14169588409360072814,
 		"a stopped removal leaves a host the failed version":     15731751304883149588,
 		"a repaired host awaits its check during a join":         7178796630753599688,
 		"a canceled revision makes a host wait for a role":       3411126308265393905,

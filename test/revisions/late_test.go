@@ -565,3 +565,17 @@ func TestHostThatIsStillFailingStandsInRatherThanOneThatHasRecovered(t *testing.
 	correction := s.do(site(set(prod, "v", "v2"), set(prod, "w", "w2")).with("canary=p3"))
 	s.expectLastWaves(correction, "p2", "p1 p3")
 }
+
+func TestLateHostsKeepTheBatchOfAReleaseThatFoundThemPaused(t *testing.T) {
+	s := newShop(t)
+	s.setOffline(s.p2, true)
+	s.setOffline(s.p3, true)
+	paused := s.do(set(prod, "w", "w2"))
+	s.do(control(paused, "pause"))
+	s.do(site(set(prod, "v", bad), set(s.p1.path(), "v", "v2")).with("batch=1"))
+	s.reconnect(s.p2)
+	s.reconnect(s.p3)
+
+	s.do(control(paused, "resume"))
+	s.expectNever(bad, s.p3)
+}

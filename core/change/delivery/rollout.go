@@ -462,7 +462,10 @@ func Enlist(tx *state.Tx, ro *model.RolloutRow, changeID string) error {
 // then. mustWait is set if ro gives its hosts turns, and hasTurn if the change's host is in its turn.
 func chooseSender(r state.Reader, change *model.Change, ro *model.RolloutRow, mustWait, hasTurn bool) {
 	rollouts := model.Union(change.Rollouts(), []string{ro.Key()})
-	if hasTurn || !IsHeldByOther(r, change, ro) {
+
+	// Another rollout that is only paused would send the change as soon as it is resumed, outside the waves of ro.
+	needsWaves := KeepsOtherBatches(ro) && !change.Held
+	if hasTurn || needsWaves || !IsHeldByOther(r, change, ro) {
 		change.Rollout = ro.Key()
 		change.Held = mustWait && !hasTurn
 	}
