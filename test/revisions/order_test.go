@@ -305,6 +305,33 @@ func TestCorrectionReachesTheDatabaseBeforeTheFailedHostIsRetried(t *testing.T) 
 	s.expectOrder("z1: write /etc/db D3", "a1: write /etc/app A3", "a2: write /etc/app A3")
 }
 
+func TestDatabaseDoesNotReceiveAFailedValueBeforeTheFailedHostIsRetried(t *testing.T) {
+	s, _, _, z1 := newStack(t)
+	s.do(site(setTemplate("db", "D2"), setTemplate("app", bad)).with("batch=1"))
+	s.forget()
+	s.expectState(s.do(site(setTemplate("db", "D3"), install(z1, "app"))), model.RolloutStopped)
+	s.expectUntouched(z1)
+
+	s.expectState(s.do(site(setTemplate("app", "A3"))), model.RolloutSucceeded)
+	s.expectFile("app", "A3", z1)
+}
+
+func TestRepairWithdrawsACanceledRevisionThatMakesItsHostWaitForARole(t *testing.T) {
+	s := newShop(t)
+	s.do(site(createApplication(application("app")), setTemplate("app", "A1 ${x}"),
+		createRole("db", "label.tier:db", "motd"), createRole("app", "label.tier:app", "app")))
+
+	afterDB := updateRole("app", "label.tier:app", "app")
+	afterDB.body.(object)["after"] = []string{"db"}
+	id := s.pauseAfter(s.p1, site(afterDB, set(prod, "v", "v2")))
+	s.do(control(id, "cancel"))
+	s.do(setTier(s.p1, "app"))
+	s.expectHostWaiting(s.p1, "has installed the role db")
+
+	s.expectFinishedBy(apply())
+	s.expectFile("app", "A1 x0", s.p1)
+}
+
 func TestOrderAppliesWithinEachEnvironment(t *testing.T) {
 	s, _, _, z1 := newStack(t)
 	s.addHost("Staging", "sz", "db")

@@ -30,6 +30,9 @@ const allKeys = "*"
 // membersKey is the key of the input with the members of a host list.
 const membersKey = "members"
 
+// combinedItemsKey is the key of the input with the list that results from all rows of items.
+const combinedItemsKey = "combined items"
+
 // inputs has the inputs that a machine may have. Those that it certainly has are true.
 type inputs map[input]bool
 
@@ -58,8 +61,12 @@ func inputsOf(m *machine, files map[string]string, views ...desired) inputs {
 		}
 
 		placeholders := strings.Fields(template(app, ""))
-		for i, value := range words[1:] {
+		for i, word := range words[1:] {
+			value, items, hasItems := strings.Cut(word, "/")
 			all[input{app, strings.Trim(placeholders[i], "${}"), value}] = true
+			if hasItems {
+				all[input{app, combinedItemsKey, items}] = true
+			}
 		}
 
 		if app == "web" {
@@ -162,7 +169,8 @@ func (o *oracle) withholdsFailedInput(id string) bool {
 				continue
 			}
 
-			if o.isAwaited(id, hosts, in) || o.awaitsNewHosts(o.tracked(id), t.machine, in) {
+			tracked := o.tracked(id)
+			if o.isAwaited(id, hosts, in) || o.isAwaitedInTurn(tracked, hosts, in) || o.awaitsNewHosts(tracked, t.machine, in) {
 				return true
 			}
 		}
@@ -194,6 +202,25 @@ func (o *oracle) isAwaited(id string, hosts []model.RolloutHost, in input) bool 
 	})
 }
 
+// isAwaitedInTurn is like isAwaited for what a host's turn would bring it. The newest desired state may lack that input
+// because of another rollout, which can't go first while a failing host stops it. t may be nil.
+//
+// Docs: "A value or a combination of values that has failed, and that no host has passed | The rollout stays stopped."
+func (o *oracle) isAwaitedInTurn(t *trackedRollout, hosts []model.RolloutHost, in input) bool {
+	isFailing := func(other *trackedRollout) bool {
+		return other != t && !other.isOver && other.state == model.RolloutStopped && other.counts.Failed > 0
+	}
+	if t == nil || !slices.ContainsFunc(o.rollouts, isFailing) {
+		return false
+	}
+
+	return slices.ContainsFunc(hosts, func(h model.RolloutHost) bool {
+		m := o.machine(h.Host)
+		p, isKnown := o.placeIn(t, m)
+		return h.State == model.RolloutPending && isKnown && p.after.inputs(m)[in] && !o.inputs[m][in]
+	})
+}
+
 // awaitsNewHosts reports whether a rollout would release a setting with an input that only a machine's own setting
 // or its label hides. t may be nil.
 //
@@ -204,7 +231,7 @@ func (o *oracle) awaitsNewHosts(t *trackedRollout, m *machine, in input) bool {
 	}
 
 	isPartOfInput := func(value string) bool {
-		if in.key == itemsKey {
+		if strings.HasPrefix(in.key, itemsKey) {
 			return slices.Contains(itemsIn(value), itemsIn(in.value)[0])
 		}
 

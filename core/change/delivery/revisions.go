@@ -420,8 +420,7 @@ func FailingIn(r state.Reader, ro *model.RolloutRow, hostID string) (failing mod
 		}
 
 		// A host that is still working on a replaced rollout has not passed it either.
-		hasPassed := row.State == model.RolloutSucceeded || row.State == model.RolloutSkipped
-		if slices.Contains(own.Replaces, id) && (!hasPassed || isStillSpared(r, own, row)) {
+		if slices.Contains(own.Replaces, id) && (!hasPassed(r, row) || isStillSpared(r, own, row)) {
 			return model.FailingThis
 		}
 
@@ -431,6 +430,16 @@ func FailingIn(r state.Reader, ro *model.RolloutRow, hostID string) (failing mod
 	}
 
 	return failing
+}
+
+// hasPassed reports whether a host has ended its turn without a failure. A retry is skipped if another revision has
+// taken over its work, and that says nothing about the host until its failures are gone.
+func hasPassed(r state.Reader, row *model.RolloutHostRow) bool {
+	if row.State == model.RolloutSkipped {
+		return len(row.FailedWith) == 0 || len(plan.HostFailures(r, row.HostID)) == 0
+	}
+
+	return row.State == model.RolloutSucceeded
 }
 
 // isStillSpared reports whether a host has finished a replaced rollout without trying its values, and is spared those
@@ -456,7 +465,7 @@ func isBehindPromotion(r state.Reader, u *model.UnreleasedRow, hostID string) bo
 }
 
 // HasFailedReplaced reports whether a host has revisions of a rollout that ro replaces, and has failed its turn there.
-// Unlike FailingIn, it does not count a turn that is merely unfinished.
+// Unlike FailingIn, it does not count a first attempt that is merely unfinished.
 func HasFailedReplaced(r state.Reader, ro *model.RolloutRow, hostID string) bool {
 	own, ok := state.Get[model.UnreleasedRow](r, ro.Key())
 	if !ok || isBehindPromotion(r, own, hostID) {
@@ -465,7 +474,17 @@ func HasFailedReplaced(r state.Reader, ro *model.RolloutRow, hostID string) bool
 
 	return slices.ContainsFunc(revision.PositionOf(r, hostID), func(id string) bool {
 		row, hadTurn := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(model.RolloutKey(ro.OrgID, id), hostID))
-		return hadTurn && row.State == model.RolloutFailed && slices.Contains(own.Replaces, id)
+		if !hadTurn || !slices.Contains(own.Replaces, id) {
+			return false
+		}
+
+		// A host that is repaired, and only awaits its health check, may be healthy.
+		if row.State == model.RolloutRunning && len(plan.HostFailures(r, hostID)) == 0 {
+			return false
+		}
+
+		// A retry changes the row's state, even if it is unfinished, canceled or skipped.
+		return row.State == model.RolloutFailed || (len(row.FailedWith) > 0 && !hasPassed(r, row))
 	})
 }
 
