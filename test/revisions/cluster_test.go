@@ -346,8 +346,10 @@ func (c *cluster) settle() {
 }
 
 func TestMain(m *testing.M) {
-	// The heap is tiny, so the garbage collector would otherwise run all the time.
+	// The heap is usually tiny, so the garbage collector would otherwise run all the time. But the oracle needs up to a
+	// gigabyte for some sequences, and eleven times that would push other programs out of the memory.
 	debug.SetGCPercent(1000)
+	debug.SetMemoryLimit(2 << 30)
 	m.Run()
 }
 
