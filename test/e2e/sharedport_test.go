@@ -78,15 +78,15 @@ func (d *disaster) startSharedPort(n *node) string {
 	d.write("muster.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}))+
 		string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
 
-	addresses := testPorts(d.t, 2)
+	addresses := testPorts(d.t, 3)
 	_, apiPort, _ := net.SplitHostPort(n.http)
 	_, busPort, _ := net.SplitHostPort(n.bus)
 	d.write("haproxy.cfg", strings.NewReplacer(
 		"bind :80 ", "# ", `":5671`, `":`+busPort, "8000", apiPort, "abns@muster", "abns@muster"+apiPort,
 		"fd-hard-limit 100000", "maxconn 200", " user haproxy", "", " group haproxy", "",
 	).Replace(mustRead(d.t, filepath.Join(repository, "deploy/haproxy/haproxy.cfg"))))
-	d.spawn(n, fmt.Sprintf("env NODE1=%[1]s NODE2=%[1]s NODE3=%[1]s SHARED_BIND=%s BUS_BIND=%s CERTIFICATE=muster.pem "+
-		"haproxy -db -f haproxy.cfg", loopback, addresses[0], addresses[1]))
+	d.spawn(n, fmt.Sprintf("env NODE1=%[1]s NODE2=%[1]s NODE3=%[1]s SHARED_BIND=%s BUS_BIND=%s SECOND_PASS_BIND=%s "+
+		"CERTIFICATE=muster.pem haproxy -db -f haproxy.cfg", loopback, addresses[0], addresses[1], addresses[2]))
 	return addresses[0]
 }
 
