@@ -375,7 +375,7 @@ func TestNewSiteAndExampleApplyAsTheyAre(t *testing.T) {
 
 func TestSiteSetsRenamesAndClearsAfter(t *testing.T) {
 	t.Parallel()
-	e := exported{newShell(t), filepath.Join("..", "..", "..", "..", "examples", "staged")}.copyTo("site")
+	e := exported{newShell(t), "../../../../test/machine/testdata/staged"}.copyTo("site")
 	apply := func(edits ...string) {
 		t.Helper()
 		for i := 0; i < len(edits); i += 2 {
