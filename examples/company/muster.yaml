@@ -37,7 +37,7 @@ environments:
       wiki_password: !generate 32
       restic_password: !sops secrets/prod.yaml#restic_password
 
-# Each month, Staging receives the updates a week before Prod does. The hosts take turns.
+# Each month, Staging is patched a week before Prod. The hosts take turns.
 workflows:
   patch-staging:
     hosts: env:Staging
